@@ -9,13 +9,14 @@ fleets:
         environment:
           PATH: /opt/llama.cpp/bin
           MODEL_URL: https://models.example.com/model.gguf
-        setup:
-          command: curl -fsSL --retry 3 --output "$FLEET_SETUP_DIR/model.gguf" "$MODEL_URL"
+        build:
+          variables: [MODEL_URL]
+          command: curl -fsSL --retry 3 --output "$FLEET_BUILD_DIR/model.gguf" "$MODEL_URL"
           timeout: 2h
         command:
           - sh
           - -c
-          - exec llama-server --model "$FLEET_SETUP_DIR/model.gguf" --ctx-size 8192 --port "$PORT_BASE"
+          - exec llama-server --model "$FLEET_BUILD_DIR/model.gguf" --ctx-size 8192 --port "$PORT_BASE"
         config:
           probe: {kind: http, path: /health, start_timeout_s: 10m}
         wants: {memory_bytes: 1G}

@@ -42,6 +42,7 @@ createServer(async (request, response) => {
     const refusal = { ok: false, error_code: 401, description: "Unauthorized" };
     return response.writeHead(401).end(JSON.stringify(refusal));
   }
+  if (request.headers.authorization?.includes("mistyped")) return response.writeHead(401).end();
   if (parameters.messages) return sendReply(parameters, replyTo(parameters), response);
   if (path === "/write") {
     const { message } = bot.write(GUEST, parameters.text).update;

@@ -12,9 +12,10 @@ PRIVATE_MAX = 36
 
 os.environ["GATEWAY_BOT"] = "{}"
 os.environ["FLEET_IDLE"] = "stop"
+os.environ["FLEET_MODEL_URL"] = "http://127.0.0.1:7403/models/main"
 for part in (*find("fleet_tuning:PARTS"), "proxy"):
     find("fleet_tuning:apply")(part)
-for channel in ("telegram", "matrix", "email", "whatsapp", "slack", "discord"):
+for channel in ("telegram", "matrix", "email", "whatsapp", "slack", "discord", "signal"):
     find("nanobot.channels.registry:discover_plugins")()[channel].load_channel_class()
 replaced = find("fleet_patch:replaced")
 page = (Path(__file__).parents[2] / "gateways/nanobot/README.md").read_text()

@@ -57,9 +57,9 @@ async def slack_socket() -> None:
 
 async def mail_is_plain() -> None:
     channel = make("email")
-    answer = find("nanobot.bus.events:OutboundMessage")("email", "a@b", "# Tea\n**3**, [here](c)")
+    answer = find("nanobot.bus.events:OutboundMessage")("email", "a@b", "# Tea\n**3**, [here](c.test)")
     await find("nanobot.channels.manager:ChannelManager")._send_once(None, channel, answer)
-    assert channel.send.call_args.args[0].content == "Tea\n3, here (c)"
+    assert channel.send.call_args.args[0].content == "Tea\n3, here (c.test)"
 
 
 def numbers_of_owners() -> None:

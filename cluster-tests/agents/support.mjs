@@ -3,9 +3,11 @@
 // The model calls the tool that fits a guest's words, and repeats the tool's first line. It repeats an interrupted call.
 // GET /write?from=ID&text=TEXT[&file=KIND] writes to the bot, and /texts lists all that chats and the notifier have got.
 // After /hang, the model once gives no answer to a tool's result.
+// After /mute, it has no words for the outcome of a refund.
 // /vectors?state=down|other|up breaks the model for embeddings after three more calls, replaces it, or mends it.
+// With /vectors?state=fussy, that model refuses long and rude texts.
 // /shop is a server with the library of MCP in the folder of the first argument, and /calls lists the calls of its tools.
-// That server gives no result between /stall and /resume.
+// That server gives no result between /stall and /resume. After /cut, it loses one answer, and fails the repeat.
 import { createServer } from "node:http";
 
 import { makeFile, newPhoto } from "../../gateways/contract/files.mjs";
@@ -26,6 +28,7 @@ const embedder = new EmbeddingModel();
 /** @type {string[]} */
 const texts = [];
 let hangs = false;
+let isMute = false;
 let resume = () => {};
 bot.on("text", (chat, text) => texts.push(`${chat}: ${text}`));
 
@@ -43,12 +46,14 @@ function replyTo(messages) {
     return void texts.push("hangs");
   }
   if (textOf(messages[0]).includes("Say nothing")) return { content: "No idea." };
-  const [, outcome] = /your call of the tool refund (was \w+|has expired)/.exec(asked) ?? [];
+  const [, outcome] = /your call of the tool refund \(request \w+, with .*?\) (was \w+|has expired)/.exec(asked) ?? [];
+  if (outcome && isMute) return { content: "" };
   if (outcome) return { content: `Your refund ${outcome}` };
   const [, seats] = /Refund (\d+)/.exec(asked) ?? [];
   if (seats) return { tool: { name: "bot__refund", arguments: { seats: Number(seats), note: REFUND_NOTE } } };
   const [, query] = /What does (.*?) cost/.exec(asked) ?? [];
   if (query) return { tool: { name: "search_knowledge", arguments: { query } } };
+  if (asked.includes("My tables")) return { tool: { name: "bot__my_bookings", arguments: {} } };
   if (asked.includes("A table")) return { tool: { name: "bot__book", arguments: { time: "19:00", seats: 2 } } };
   if (asked.includes("to a person")) return { tool: { name: "call_person", arguments: { reason: "A wedding" } } };
   return { content: /Repeat (\w+)/.exec(asked)?.[1] ?? "Good day!" };
@@ -77,6 +82,8 @@ createServer(async (request, response) => {
   if (path === "/calls") return response.end(JSON.stringify(shop.calls));
   if (path === "/stall") shop.working = new Promise((resolve) => (resume = resolve));
   if (path === "/resume") resume();
+  if (path === "/cut") shop.faults.push("cut", "repeat");
+  isMute ||= path === "/mute";
   if (path === "/vectors") embedder.enter(parameters.state);
   if (path === "/write") write(parameters);
   if (path === "/notify" && parameters.notes) texts.push(`notifier: ${parameters.text}`);

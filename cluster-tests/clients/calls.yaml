@@ -105,7 +105,7 @@ fill:
   - [ReplaceSealingKey, {}]
   - [CreateBackup, {}]
   - [ConfirmBackup, {}, BACKUP_TIME_INVALID]
-  - [SetBackupTarget, {target: {location: "@BACKUPS@"}}]
+  - [SetBackupTarget, {target: {location: "@BACKUPS@"}, allow_own_disk: true}]
   - [GetBackupStatus, {}]
   - [ListBackups, {}]
   - [DeleteBackups, {backup_ids: ["00000000"]}, BACKUP_NOT_FOUND]
@@ -157,6 +157,7 @@ fill:
   - [GetNode, &node {name: nodes/n1}]
   - [ListNodePorts, *node]
   - [PlanNodeLoss, *node]
+  - [GetLastLoss, *node]
 
 empty:
   - [SetMovePolicy, {move_policy: {rule: RULE_AUTOMATIC, lost_percent_max: 50}}]

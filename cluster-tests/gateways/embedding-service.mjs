@@ -23,16 +23,21 @@ function refusalOf(request, parameters) {
 export class EmbeddingModel {
   callsLeft = Infinity;
   isReplaced = false;
+  /** Refuses a whole call for one long text, as llama.cpp does, or for one rude word. */
+  isFussy = false;
 
   /** @type {(state: string) => void} */
   enter(state) {
     this.callsLeft = state === "down" ? 3 : Infinity;
+    this.isFussy = state === "fussy";
     this.isReplaced ||= state === "other";
   }
 
   /** @type {(request: Request, parameters: Record<string, any>, response: Response) => void} */
   answer(request, parameters, response) {
-    const [status, code] = refusalOf(request, parameters) ?? (this.callsLeft-- > 0 ? [200] : [500, "server_error"]);
+    const has = (test) => this.isFussy && [parameters.input].flat().some(test);
+    const fuss = has((it) => it.length > 600) && [500, "input is too large to process"] || has((it) => /rude/.test(it)) && [400, "filtered"];
+    const [status, code] = fuss || refusalOf(request, parameters) || (this.callsLeft-- > 0 ? [200] : [500, "server_error"]);
     response.writeHead(status, { "content-type": "application/json" });
     if (code) return void response.end(JSON.stringify({ error: { code, message: code } }));
     const data = [parameters.input].flat().map((text, index) => {

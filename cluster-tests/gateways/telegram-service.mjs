@@ -45,7 +45,8 @@ export function readPath(path) {
 }
 
 /**
- * The account of one bot. Emits `text` (customer, text), `refused` (customer), `confirmed` and
+ * The account of one bot. Emits `text` (customer, text), `file` (customer, name, bytes),
+ * `refused` (customer), `confirmed` and
  * `dropped` (a `Pending`), `webhook` (the method), `reserved` (for a refused address), `typing`
  * (the customer), and `menu` (the commands that chats offer).
  */
@@ -130,7 +131,7 @@ export class TelegramBot extends EventEmitter {
 
   /** @type {(method: string, parameters: any, response: import("node:http").ServerResponse) => Promise<void>} */
   answer(method, parameters, response) {
-    return this.troubles.answer(response, SENDS.includes(method), async () => {
+    return this.troubles.answer(response, SENDS.includes(method) || method === "sendDocument", async () => {
       const result = await this.#call(method, parameters);
       return [result.error_code ?? 200, JSON.stringify(result)];
     });
@@ -189,6 +190,14 @@ export class TelegramBot extends EventEmitter {
     return success(chatMessage(this.#account, customer, text));
   }
 
+  /** @type {(customer: number, file: File) => Promise<Result>} */
+  async #sendFile(customer, file) {
+    if (this.blockedBy.has(customer)) return refusal(403, "Forbidden: bot was blocked by the user");
+    if (!file?.size) return refusal(400, "Bad Request: file must be non-empty");
+    this.emit("file", customer, file.name, Buffer.from(await file.arrayBuffer()));
+    return success(chatMessage(this.#account, customer, undefined));
+  }
+
   /** @type {(method: string, parameters: any) => Result | Promise<Result>} */
   #call(method, parameters) {
     if (this.#isRevoked) return refusal(401, "Unauthorized");
@@ -210,6 +219,8 @@ export class TelegramBot extends EventEmitter {
       case "sendChatAction":
         this.emit("typing", Number(parameters.chat_id));
         return success(true);
+      case "sendDocument":
+        return this.#sendFile(Number(parameters.chat_id), parameters.document);
       case "getFile":
         return success({ file_id: parameters.file_id, file_unique_id: "u", file_path: `files/${parameters.file_id}` });
       case "getMe":

@@ -7,6 +7,7 @@
 import { EventEmitter, once } from "node:events";
 import { globSync } from "node:fs";
 import { createServer } from "node:http";
+import { createRequire } from "node:module";
 import { json } from "node:stream/consumers";
 
 import { loadFunction } from "./openclaw/modules.mjs";
@@ -103,15 +104,18 @@ async function slack() {
   const ingress = create({ queue: await openSpool("slack") });
   answers = [200, "late"];
   ingress.start();
-  for (const [id, client] of [["a", {}], ["b", {}], ["c", undefined]]) {
+  const bolt = createRequire(`${DIST}/extensions/slack/index.js`)("@slack/bolt");
+  const socket = () => new bolt.SocketModeReceiver({ appToken: "xapp-made-up" });
+  const webhook = new bolt.HTTPReceiver({ signingSecret: "made-up" });
+  for (const [id, receiver] of [["a", socket()], ["b", socket()], ["c", webhook]]) {
     const body = { type: "event_callback", event_id: id, event: { type: "message", channel: id } };
     const done = Promise.all([once(events, `ack ${id}`), once(events, "turn")]);
-    const init = (app) => app.processEvent({ body, ack: async () => note(`ack ${id}`) });
     const processEvent = async () => {
       if (id === "b" && !steps.includes("ack b")) note("turn b before its ack");
       events.emit("turn");
     };
-    ingress.wrapReceiver({ client, init }).init({ processEvent });
+    ingress.wrapReceiver(receiver).init({ processEvent });
+    void receiver.app.processEvent({ body, ack: async () => note(`ack ${id}`) });
     await done;
   }
   await ingress.stop();

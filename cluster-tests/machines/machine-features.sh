@@ -130,7 +130,7 @@ step_backup() {
   cli secret set "$fleet/word" <<<sesame
   create_small "$agent" command --secret word --secret-env WORD=word -- sh
   cli agent send "$agent" 'echo early >diary; echo written'
-  on 1 "restic version && mkdir /srv/$fleet && fleet-cluster backup to /srv/$fleet >/dev/null"
+  on 1 "restic version && mkdir /srv/$fleet && fleet-cluster backup to /srv/$fleet --allow-own-disk >/dev/null"
   password=$(on 1 fleet-cluster backup code)
   cli agent send "$agent" 'echo late >diary; echo written'
   on 1 fleet-cluster backup restore "$agent"

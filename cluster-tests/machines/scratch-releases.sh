@@ -29,3 +29,34 @@ make_key() {
   install -d -m 700 "$GNUPGHOME"
   gpg --quiet --batch --passphrase '' --quick-generate-key "$2" ed25519 sign never
 }
+
+# Completes a folder of packages as scripts/release does: describe_release FOLDER COMMIT SYSTEM...
+describe_release() (
+  cd "$1" || exit
+  echo "commit $2 with the options: none" >BUILD
+  printf '%s\n' "${@:3}" >SYSTEMS
+  rm -f SHA256SUMS
+  sums=$(printf '%s\0' * | LC_ALL=C sort -z | xargs -0 sha256sum)
+  echo "$sums" >SHA256SUMS
+)
+
+# Serves a folder on loopback, and sets `server` and `address`: serve_download FOLDER.
+#
+# The server cuts off each file that has a neighbour FILE.cut.
+serve_download() {
+  local port
+  exec 5< <(exec python3 -c '
+import http.server, os, shutil, sys
+class Handler(http.server.SimpleHTTPRequestHandler):
+    def log_message(self, *_): pass
+    def copyfile(self, source, to):
+        to.write(source.read(100)) if os.path.exists(source.name + ".cut") else shutil.copyfileobj(source, to)
+server = http.server.HTTPServer(("127.0.0.1", 0), lambda *call: Handler(*call, directory=sys.argv[1]))
+print(server.server_port, flush=True)
+server.serve_forever()' "$1")
+  # shellcheck disable=SC2034
+  server=$!
+  read -r port <&5
+  # shellcheck disable=SC2034
+  address=http://127.0.0.1:$port
+}

@@ -65,6 +65,8 @@ pub(crate) fn on_host(netns: &str, own: &Path) -> Command {
         Ok(())
     };
     let mut command: Command = in_network(netns, "/usr/bin/env");
+    let quick_restic: PathBuf = crate::checkout("cluster-tests/tools/quick-restic");
+    command.env("PATH", format!("{}:{}", quick_restic.display(), std::env::var("PATH").unwrap()));
     // SAFETY: the closure makes only system calls, and nix keeps such short paths on the stack.
     unsafe { command.pre_exec(enter) };
     command

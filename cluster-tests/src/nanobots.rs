@@ -107,7 +107,8 @@ impl Nanobots {
     pub fn with_webhooks(memory_bytes: Option<u64>) -> Result<Self> {
         let hosts: Cluster = Cluster::hosts(3).timers(SHORT_TRIAL);
         let nodes: Vec<String> = (1..=3).map(|node| format!("10.87.0.{node}")).collect();
-        let made: CertifiedKey<KeyPair> = rcgen::generate_simple_self_signed(nodes.clone())?;
+        let names: Vec<String> = [&nodes[..], &["bots.example.com".into()]].concat();
+        let made: CertifiedKey<KeyPair> = rcgen::generate_simple_self_signed(names)?;
         let [certificate, key] = ["entry.pem", "entry.key"].map(|it| hosts.shared().join(it));
         fs::write(&certificate, made.cert.pem())?;
         fs::write(&key, made.signing_key.serialize_pem())?;

@@ -71,8 +71,7 @@ impl Observer {
         let _entered = self.handle().enter();
         let context: Context = Context::load(&self.context).unwrap();
         let identity: Identity = context.identity(&self.context).unwrap();
-        let client: Client =
-            Client::new(&context, &identity, Duration::ZERO).unwrap().with_attempt(ATTEMPT);
+        let client: Client = Client::new(&context, &identity, Duration::ZERO).unwrap();
         *self.open.lock().unwrap() = Some((content, client.clone()));
         Ok(client)
     }
@@ -83,7 +82,20 @@ impl Observer {
         T: Send + 'static,
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        let client: Client = self.client()?;
+        self.call_within(ATTEMPT, call)
+    }
+
+    /// Like [`Observer::call`], for a call that gives each node the time `attempt`.
+    pub fn call_within<T, F>(
+        &self,
+        attempt: Duration,
+        call: impl FnMut(Link) -> F + Send + 'static,
+    ) -> Result<T, Status>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
+    {
+        let client: Client = self.client()?.with_attempt(attempt);
         let (sender, answer) = mpsc::channel::<Result<T, Status>>();
         self.handle().spawn(async move { drop(sender.send(client.call(call).await)) });
         answer.recv().unwrap()

@@ -17,7 +17,7 @@ http.server.HTTPServer(('127.0.0.1', int(os.environ['PORT_BASE'])), Handler).ser
 const SYNC: &str = r#"curl -s -XPOST -H "Authorization: Bearer $FLEET_KEY" $FLEET_URL/home/sync"#;
 
 /// Returns a cluster whose agents run on node 1, and whose node 2 makes regular rounds rarely.
-fn with_keeper(profile: &str, role: &str) -> Cluster {
+pub fn with_keeper(profile: &str, role: &str) -> Cluster {
     with_keeper_on(Cluster::hosts(2), profile, role)
 }
 
@@ -207,38 +207,55 @@ fn the_loss_of_a_node_after_an_exception_is_named() {
     assert_eq!(names(&cluster, "may have lost"), None);
 }
 
-#[test]
-fn a_keeper_whose_disk_hangs_is_replaced_before_the_answer_leaves() {
-    let mut cluster = Cluster::hosts(3).form(3, CALM);
-    let daemons: Vec<u32> = (1..=3).map(|host| cluster.daemon_pid(host)).collect();
-    cluster.ok(&["fleet", "create", "f"]);
-    cluster.create_sleeper("f/a");
-    let acknowledge = |word: &str| {
+/// Lets `f/a` acknowledge a word, breaks its keeper, and expects the next word in another copy.
+///
+/// The result of `break_keeper` lives until the end, because a fault may end with it.
+#[allow(clippy::print_stdout, reason = "the wait is a figure of the manual")]
+fn assert_keeper_is_replaced<T>(
+    cluster: &mut Cluster,
+    break_keeper: impl FnOnce(&mut Cluster, u32) -> T,
+) {
+    let acknowledge = |cluster: &Cluster, word: &str| {
         let script = format!("printf {word} >~/memory; {SYNC}");
         let said = cluster.ok(&["agent", "exec", "f/a", "--", "sh", "-c", &script]);
         assert_eq!(said.trim(), r#"{"copied":true}"#);
     };
-    let listed = || {
-        until(30, "a listed copy", || {
-            let copies = cluster.agent("f/a")["homeCopies"].as_array()?.clone();
-            let listed = copies.into_iter().find(|it| it["isListed"] == true)?;
-            listed["nodeDisplayName"].as_str()?[1..].parse::<u32>().ok()
-        })
+    let listed = |cluster: &Cluster| {
+        let copies = cluster.agent("f/a")["homeCopies"].as_array()?.clone();
+        let listed = copies.into_iter().find(|it| it["isListed"] == true)?;
+        listed["nodeDisplayName"].as_str()?[1..].parse::<u32>().ok()
     };
-    let store = |host: u32| cluster.folder(host, "fleets").join(".homes/f/a");
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.create_sleeper("f/a");
     cluster.wait_ready("f/a", 1, 30);
-    acknowledge("first");
-    let first = listed();
+    acknowledge(cluster, "first");
+    let first = until(30, "a listed copy", || listed(cluster));
+    let keeper_leads = first == cluster.leader();
+    let _fault = break_keeper(cluster, first);
+    let began = Instant::now();
+    acknowledge(cluster, "second");
+    println!("the answer waited {:?}; the keeper was the leader: {keeper_leads}", began.elapsed());
+    let second = until(30, "another keeper", || listed(cluster).filter(|it| *it != first));
+    let copy = cluster.folder(second, "fleets").join(".homes/f/a/copy/memory");
+    until(30, "the word in the new copy", || {
+        fs::read_to_string(&copy).ok().filter(|it| it == "second")
+    });
+}
+
+#[test]
+fn a_keeper_whose_disk_hangs_is_replaced_before_the_answer_leaves() {
+    let mut cluster = Cluster::hosts(3).form(3, CALM);
+    let daemons: Vec<u32> = (1..=3).map(|host| cluster.daemon_pid(host)).collect();
     let paths = ["", "/incoming", "/copy", "/copy/memory"]
         .map(|path| format!("--trace-path=/var/lib/fleets/.homes/f/a{path}"));
     let hang = ["--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600s"];
     let options: Vec<&str> = paths.iter().map(String::as_str).chain(hang).collect();
-    let _hanging = Trace::start(daemons[first as usize - 1], &options);
-    let began = Instant::now();
-    acknowledge("second");
-    println!("the answer waited {:?}", began.elapsed());
-    let second = until(30, "another keeper", || Some(listed()).filter(|it| *it != first));
-    until(30, "the word in the new copy", || {
-        fs::read_to_string(store(second).join("copy/memory")).ok().filter(|it| it == "second")
+    assert_keeper_is_replaced(&mut cluster, |_, keeper| {
+        Trace::start(daemons[keeper as usize - 1], &options)
     });
+}
+
+#[test]
+fn a_keeper_without_power_is_replaced_before_the_answer_leaves() {
+    assert_keeper_is_replaced(&mut Cluster::hosts(3).form(3, CALM), Cluster::power_off);
 }

@@ -10,6 +10,7 @@ use cluster_tests::{
     until,
 };
 use fleet_client::{Context, Identity, connect_node};
+use fleet_control::data_dir::DataDir;
 use fleet_proto::{
     error::reason,
     host::{AssignRequest, agent_host_service_client::AgentHostServiceClient},
@@ -34,11 +35,15 @@ fn a_host_refuses_assignments_for_another_node_or_an_old_epoch() {
             key_pem: read("node.key"),
             ..operator.clone()
         };
+        let authority = DataDir::new(&data).authority(&operator.cluster).unwrap();
+        let voter = authority.issue_voter(NodeId(1)).unwrap();
         for (caller, node_id, epoch, expected) in [
             (&operator, 1, 1, "NOT_ALLOWED"),
-            (&node, 2, 1, "WRONG_NODE"),
-            (&node, 1, 9, "STALE_EPOCH"),
-            (&node, 1, 0, "STALE_EPOCH"),
+            // A worker has only such a certificate.
+            (&node, 1, 1, "NOT_ALLOWED"),
+            (&voter, 2, 1, "WRONG_NODE"),
+            (&voter, 1, 9, "STALE_EPOCH"),
+            (&voter, 1, 0, "STALE_EPOCH"),
         ] {
             let channel = connect_node(caller, NodeId(1), "10.87.0.1:7401").unwrap();
             let told = AssignRequest { term: u64::MAX, node_id, epoch, ..Default::default() };

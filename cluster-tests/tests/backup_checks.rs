@@ -6,11 +6,12 @@ use std::{
     collections::BTreeSet,
     fs,
     io::Write,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Stdio},
 };
 
-use cluster_tests::{CALM, Cluster, Said};
+use cluster_tests::{CALM, Cluster, Said, binary, until};
 use serde_json::Value;
 
 use crate::backup_target::{assert_fails, create, ids};
@@ -267,4 +268,32 @@ fn slow_a_vanished_backup_is_named_and_a_deleted_backup_is_not() {
     assert!(shop.cluster.cli(&["status"]).out.contains("the previous backup is lost for good"));
     let said = shop.cluster.cli(&["backup", "now"]);
     assert!(said.code == 0 && !said.err.contains("repair"), "{said:?}");
+}
+
+/// Stands for a restic that outlives its caller, and downloads a file afterwards.
+const LATE_RESTIC: &str = r#"#!/bin/sh
+scratch=${RESTIC_CACHE_DIR%/*}
+ln -s "$scratch" "$0.scratch"
+while kill -0 $PPID; do sleep 0.05; done
+mkdir -p "$scratch/homes" && echo private >"$scratch/homes/memory"
+touch "$0.ended"
+"#;
+
+#[test]
+fn a_killed_rehearsal_leaves_no_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    fs::write(path("restic"), LATE_RESTIC).unwrap();
+    fs::set_permissions(path("restic"), fs::Permissions::from_mode(0o700)).unwrap();
+    let mut check = Command::new(binary());
+    check.args(["backup", "check", "--from"]).arg(folder.path()).stdin(Stdio::piped());
+    check.env("PATH", format!("{}:/usr/bin:/bin", folder.path().display()));
+    let mut check = check.spawn().unwrap();
+    check.stdin.take().unwrap().write_all(b"password\n").unwrap();
+    let scratch: PathBuf = until(30, "restic", || path("restic.scratch").read_link().ok());
+    assert!(scratch.starts_with("/var/tmp") && scratch.exists(), "{}", scratch.display());
+    check.kill().unwrap();
+    check.wait().unwrap();
+    until(30, "the end of restic", || path("restic.ended").exists().then_some(()));
+    until(10, "the removal of the files", || (!scratch.exists()).then_some(()));
 }

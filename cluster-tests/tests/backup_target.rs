@@ -7,9 +7,14 @@ use std::{
 };
 
 use cluster_tests::{CALM, Cluster, Said, until};
+use fleet_proto::v1::{
+    BackupTarget, SetBackupTargetRequest, backup_service_client::BackupServiceClient,
+};
 
 /// Timer with which copies are soon newer than the start of a backup.
 pub const QUICK_COPIES: &str = "home_copy_pause_ms = 500";
+/// All hosts of a test share one disk.
+pub const OWN_DISK: &str = "--allow-own-disk";
 /// Options with which only the latest two backups stay.
 pub const KEEP_TWO: [&str; 8] =
     ["--keep-last", "2", "--keep-hourly", "0", "--keep-daily", "0", "--keep-weekly", "0"];
@@ -90,10 +95,12 @@ fn assert_refusals(cluster: &Cluster, folder: &str) {
         (&["to", folder, "--keep-last", "0"], "target.retention.last: 0"),
         (&["to", "sftp:u@10.87.0.254:/b"], "--ssh-key"),
         (&["to", &missing], "there is no folder"),
+        (&["to", folder], "the folder lies on the node's own disk"),
         (&["now"], "NO_BACKUP_TARGET"),
     ] {
         assert_fails(&cluster.cli(&[&["backup"], args].concat()), why);
     }
+    assert_eq!(fs::read_dir(folder).unwrap().count(), 0, "a refused target has a repository");
     let status = cluster.cli(&["status"]);
     assert!(status.code == 0 && status.out.contains("no backup has the HOMEs"), "{status:?}");
 }
@@ -115,9 +122,8 @@ fn a_folder_brings_back_one_agent_and_then_the_whole_cluster() {
     let location = folder.to_str().unwrap();
     assert_refusals(&cluster, location);
 
-    let set = cluster.cli(&["backup", "to", location]);
+    let set = cluster.cli(&["backup", "to", location, OWN_DISK]);
     assert!(set.code == 0 && set.err.contains("the state and 5 HOMEs"), "{set:?}");
-    assert!(set.err.contains("lies on a disk of node"), "{set:?}");
     let password = set.out.trim();
     let first = cluster.json(&["backup", "status"])["status"]["lastRun"]["backupId"].clone();
     let purged = cluster.cli(&["agent", "delete", "f/purged", "--purge"]);
@@ -138,6 +144,7 @@ fn a_folder_brings_back_one_agent_and_then_the_whole_cluster() {
     fs::rename(&folder, &away).unwrap();
     fs::create_dir(&folder).unwrap();
     assert_fails(&cluster.cli(&["backup", "now"]), "is the folder mounted");
+    assert_fails(&cluster.cli(&["backup", "to", location]), "mount the folder");
     let status = cluster.cli(&["status"]);
     assert!(status.code == 6 && status.out.contains("BACKUP_FAILING"), "{status:?}");
     // This fails if the cluster has written to the empty folder.
@@ -163,6 +170,25 @@ fn a_folder_brings_back_one_agent_and_then_the_whole_cluster() {
 }
 
 #[test]
+fn a_call_that_omits_the_retention_shortens_nothing() {
+    let cluster = Cluster::hosts(1).form(1, CALM);
+    let folder = cluster.shared().join("backups");
+    fs::create_dir(&folder).unwrap();
+    let location = folder.to_str().unwrap().to_owned();
+    cluster.ok(&["backup", "to", &location, OWN_DISK, "--keep-weekly=104", "--every=6h"]);
+    let target = Some(BackupTarget { location, ..Default::default() });
+    let request = SetBackupTargetRequest { target, allow_own_disk: true, ..Default::default() };
+    let set = move |link| {
+        let request = request.clone();
+        async move { BackupServiceClient::new(link).set_backup_target(request).await }
+    };
+    cluster.new_observer().call_within(Duration::from_secs(120), set).unwrap();
+    let target = &cluster.json(&["backup", "status"])["status"]["target"];
+    assert_eq!(target["retention"]["weekly"], 104);
+    assert_eq!(target["intervalSeconds"], 6 * 3_600);
+}
+
+#[test]
 fn slow_a_purge_during_a_backup_leaves_the_backup_complete() {
     let mut cluster = Cluster::hosts(1);
     let [wrapper, gate, waits, folder] =
@@ -184,7 +210,7 @@ fn slow_a_purge_during_a_backup_leaves_the_backup_complete() {
     cluster.ok(&["fleet", "create", "g"]);
     ["f/kept", "f/purged", "g/purged"].iter().for_each(|agent| cluster.create_sleeper(agent));
     fs::create_dir(&folder).unwrap();
-    cluster.ok(&["backup", "to", folder.to_str().unwrap()]);
+    cluster.ok(&["backup", "to", folder.to_str().unwrap(), OWN_DISK]);
 
     fs::write(&gate, "").unwrap();
     let operator = cluster.operator();

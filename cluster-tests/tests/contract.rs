@@ -13,8 +13,14 @@ script_tests! {
         "cluster-tests/gateways/contract nanobot --quick --on whatsapp_cloud webhooks: kinds: services:",
     nanobot_serves_visitors:
         "cluster-tests/gateways/contract nanobot --quick --on web webhooks: visitors:",
+    the_package_of_nanobot_would_lose_no_channel:
+        "cluster-tests/gateways/check-nanobot-libraries",
     nanobot_takes_sms:
         "cluster-tests/gateways/contract nanobot --quick --on sms phones:",
+    slow_nanobot_joins_groups_on_discord:
+        "cluster-tests/gateways/contract nanobot --on discord",
+    slow_nanobot_joins_groups_on_synapse:
+        "cluster-tests/gateways/contract nanobot --on matrix",
     slow_nanobot_keeps_it_on_sms:
         "cluster-tests/gateways/contract nanobot --quick --on sms",
     slow_nanobot_keeps_its_audience_on_signal:
@@ -36,7 +42,11 @@ script_tests! {
     slow_openclaw_protects_guests:
         "cluster-tests/gateways/contract openclaw --sample guests: kinds: live: services:",
     slow_openclaw_obeys_its_owner:
-        "cluster-tests/gateways/contract openclaw --sample owners: history:",
+        "cluster-tests/gateways/contract openclaw --sample owners: history: small-models: uploads:",
+    slow_openclaw_loses_nothing_on_slack:
+        "cluster-tests/gateways/contract openclaw --on slack absences: formats: 'trouble hang' 'a turn and'",
+    slow_openclaw_catches_up_on_discord:
+        "cluster-tests/gateways/contract openclaw --on discord absences: formats: 'a turn and'",
     slow_openclaw_takes_webhooks:
         "cluster-tests/gateways/contract openclaw resting:",
     slow_openclaw_supports_guests:

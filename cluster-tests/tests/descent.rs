@@ -1,6 +1,11 @@
 //! No ordinary bad day loses a HOME: emptied disks, names that are created again, outages, purges.
 
-use std::{fs, path::Path, process::Command};
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt, chown},
+    path::Path,
+    process::Command,
+};
 
 use cluster_tests::{CALM, Cluster, binary, host_of, trace::Trace, until};
 
@@ -251,6 +256,50 @@ fn slow_the_length_of_an_outage_is_no_lost_work() {
     assert!(stated_loss(&cluster, "f/a") < 60.0);
 }
 
+/// Returns whether a log or the output of a task on a host has this text.
+fn has_logged(cluster: &Cluster, host: u32, text: &str) -> bool {
+    let folders = ["logs", "task-logs"].map(|it| cluster.folder(host, "data").join(it));
+    Command::new("grep").args(["-rqs", text]).args(folders).status().unwrap().success()
+}
+
+#[test]
+fn a_purge_erases_the_output_of_an_agent_on_its_former_nodes_too() {
+    let mut cluster = cluster("fast");
+    let create = |cluster: &Cluster, agent: &str, word: &str| {
+        let setup = format!("echo log-of-{word}");
+        let create = ["agent", "create", agent, "--runtime=command", "--allow-overcommit"];
+        cluster.ok(&[&create[..], &["--setup", &setup, "--", "cat"]].concat());
+        cluster.ok(&["task", "submit", agent, "--wait", &format!("task-of-{word}")]);
+        host_of(&cluster.agent(agent))
+    };
+    let former: u32 = create(&cluster, "f/a", "purged");
+    let (last, other) = (former % 3 + 1, (former + 1) % 3 + 1);
+    cluster.ok(&["agent", "move", "f/a", &format!("n{last}")]);
+    cluster.ok(&["task", "submit", "f/a", "--wait", "task-of-purged"]);
+    cluster.ok(&["node", "cordon", &format!("n{former}")]);
+    cluster.ok(&["node", "cordon", &format!("n{other}")]);
+    assert_eq!(create(&cluster, "f/a-2", "neighbour"), last);
+    assert!(["log-of-purged", "task-of-purged"].iter().all(|it| has_logged(&cluster, former, it)));
+    cluster.ok(&["node", "uncordon", &format!("n{other}")]);
+    cluster.power_off(former);
+    cluster.point_at(&[last, other]);
+    cluster.ok(&["agent", "delete", "f/a", "--purge"]);
+    let actions = cluster.cli(&["agent", "actions", "f"]);
+    assert!(!has_logged(&cluster, last, "of-purged"));
+    assert!(
+        ["log-of-neighbour", "task-of-neighbour"].iter().all(|it| has_logged(&cluster, last, it))
+    );
+    assert!(actions.code == 7 && actions.err.contains(&format!("node n{former} ")), "{actions:?}");
+
+    // The next agent of the name keeps its output, although the purge still waits for a node.
+    let next: u32 = create(&cluster, "f/a", "next");
+    cluster.ok(&["agent", "restart", "f/a"]);
+    power_on(&mut cluster, former);
+    until(60, "the late purge", || (!has_logged(&cluster, former, "of-purged")).then_some(()));
+    assert!(["log-of-next", "task-of-next"].iter().all(|it| has_logged(&cluster, next, it)));
+    assert!(cluster.folder(next, "data").join("logs/f/a.log.masks").exists());
+}
+
 #[test]
 fn a_purge_reaches_a_node_that_returns_later_and_spares_the_next_agent() {
     let mut cluster = cluster("fast");
@@ -364,7 +413,10 @@ fn earlier_states_follow_the_copy_and_a_removal_names_those_that_would_be_lost()
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);
     create(&cluster, "f/a", &[]);
-    let (host, keeper) = remember(&cluster, "f/a", "linked");
+    // If the hourly state had the same memory as the saved one, the transfer would not read it.
+    let (host, keeper) = remember(&cluster, "f/a", "first");
+    until(30, "an hourly state", || earlier_states(&cluster, keeper).concat().find("hourly-"));
+    remember(&cluster, "f/a", "linked");
     let other = 6 - host - keeper;
     // The keeper saves its copy before an import replaces the copy, and only there is that state.
     let empty = cluster.shared().join("import");
@@ -444,4 +496,25 @@ fn a_deleted_agent_keeps_its_last_changes_when_its_node_is_drained_and_lost() {
     until(60, "the fence", || cluster.cli(&["status"]).out.contains("NODE_FENCED").then_some(()));
     create(&cluster, "f/a", &[]);
     assert_eq!(memory(&cluster, "f/a"), "last");
+}
+
+#[test]
+fn a_new_node_does_not_start_while_an_old_home_has_the_uid_of_an_agent() {
+    let mut cluster = Cluster::hosts(1);
+    cluster.own_disk(1, "fleets");
+    assert_eq!(cluster.init(CALM).code, 0);
+    let home = cluster.folder(1, "fleets").join("old/agent");
+    fs::create_dir_all(&home).unwrap();
+    chown(&home, Some(0x7000_0000), None).unwrap();
+    let chattr = |flag: &str| Command::new("chattr").arg(flag).arg(&home).status().unwrap();
+    assert!(chattr("+i").success());
+    cluster.start(1);
+    let refusal: &str = "repair or remove that folder: /var/lib/fleets/old/agent";
+    until(30, "the refusal", || cluster.log(1).contains(refusal).then_some(()));
+
+    cluster.end(1, "KILL");
+    assert!(chattr("-i").success());
+    cluster.start(1);
+    cluster.wait_active(1);
+    assert_eq!(fs::metadata(&home).unwrap().uid(), 0);
 }

@@ -8,7 +8,10 @@ use std::{
 use cluster_tests::{CALM, Cluster, Said, checkout, until};
 use serde_json::json;
 
-use crate::overview::{Running, curl};
+use crate::{
+    host_names::visit,
+    overview::{Running, curl},
+};
 
 const DIRECTORY: &str = "https://10.87.0.254:14000/dir";
 const ISSUER: &str = "https://10.87.0.254:9443";
@@ -196,6 +199,14 @@ fn a_token_manages_nothing_without_management(world: &World, host: u32, token: &
     world.await_text("nobody", host, "/v1/models", "the request has no token");
 }
 
+/// Returns the certificates that a host shows for an agent's host name, once they are valid.
+fn chain_of_agent(world: &World, host: u32) -> String {
+    let args = ["-o", "/dev/null", "-w", "%{certs}%{http_code}"];
+    until(90, "HTTPS at the host name", || {
+        Some(visit(world, "app.test", host, "/", &args)).filter(|it| it.ends_with("503"))
+    })
+}
+
 #[test]
 fn a_certificate_and_a_login_outlive_the_node_that_made_them() {
     let mut world = World::start(Cluster::formed(3, CALM), 90 * 24 * 3_600);
@@ -217,6 +228,12 @@ fn a_certificate_and_a_login_outlive_the_node_that_made_them() {
     assert!(
         world.visit("tool", 2, &["--oauth2-bearer", token.trim(), "-d{}", &list]).ends_with("200")
     );
+
+    // A stopped agent answers 503 at once, wherever its node is.
+    world.cluster.ok(&["fleet", "create", "web"]);
+    let create = ["agent", "create", "web/app", "--runtime=exec", "--host-name=app.test"];
+    world.cluster.ok(&[&create[..], &["--stopped", "--", "true"]].concat());
+    let of_agent = chain_of_agent(&world, leader);
 
     world.set_provider("12h");
     for people in [["maria", "--email=maria@cedar.test"], ["crew", "--group=staff"]] {
@@ -244,8 +261,10 @@ fn a_certificate_and_a_login_outlive_the_node_that_made_them() {
         "{audit}"
     );
     assert_eq!(world.chain(other), first, "a new leader orders nothing");
+    assert_eq!(chain_of_agent(&world, other), of_agent);
     world.cluster.ok(&["domain", "renew"]);
     until(60, "the new certificate", || (world.chain(other) != first).then_some(()));
+    until(60, "the agent's too", || (chain_of_agent(&world, other) != of_agent).then_some(()));
 
     fs::copy(world.file("ben"), world.file("copy")).unwrap();
     world.post("ben", other, "/logout", "");

@@ -73,7 +73,9 @@ fn an_agent_runs_only_on_nodes_with_the_labels_it_requests() {
     for number in 1..=3 {
         assert_eq!(cluster.wait_ready(&format!("f/a{number}"), 1, 30), 2);
     }
-    cluster.ok(&["node", "drain", "n2", "--deadline", "1s", "--no-wait"]);
+    let drained = cluster.cli(&["node", "drain", "n2", "--deadline", "1s"]);
+    assert!(drained.code == 7 && drained.err.contains("f/a1"), "{drained:?}");
+    assert!(drained.err.contains("is empty, but not all its agents serve"), "{drained:?}");
     until(30, "the end of an agent that no other node can take", || {
         (cluster.agent("f/a1")["state"] == "STATE_PENDING").then_some(())
     });

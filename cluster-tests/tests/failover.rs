@@ -298,7 +298,7 @@ fn a_fourth_node_works_without_a_vote() {
     let nodes = nodes["nodes"].as_array().unwrap();
     let worker = nodes.iter().find(|node| node["displayName"] == "n4").unwrap();
     assert_eq!((&worker["role"], &worker["votes"]), (&"ROLE_WORKER".into(), &false.into()));
-    cluster.point_at(&[4]);
+    cluster.point_at(&[4, 1]);
     cluster.ok(&["fleet", "create", "f"]);
     for n in 1..=4 {
         create(&cluster, &format!("a{n}"));

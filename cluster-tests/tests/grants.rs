@@ -169,7 +169,7 @@ fn a_revocation_ends_running_commands_on_every_node() {
 }
 
 #[test]
-fn after_the_end_of_certificates_only_grants_and_voters_operate() {
+fn no_worker_operates_and_after_the_end_of_certificates_only_grants_and_voters_do() {
     let mut cluster = voter_and_worker();
     cluster.ok(&["fleet", "create", "f"]);
     cluster.create_sleeper("f/a");
@@ -190,8 +190,10 @@ fn after_the_end_of_certificates_only_grants_and_voters_operate() {
             allowed
         })
     };
-    let exec: Vec<_> = methods().into_iter().filter(|it| it.name() == "Exec").collect();
-    assert_eq!(allowed_to_the_worker(&cluster, &exec), ["Exec", "Exec"]);
+    assert_eq!(allowed_to_the_worker(&cluster, &methods()), Vec::<String>::new());
+    cluster.point_at(&[2]);
+    assert_refused(&cluster.cli(&["node", "list", "--connect-timeout", "1"]), "call a voter");
+    cluster.point_at(&[2, 1]);
 
     // The holder of a certificate would lock everybody out.
     assert_refused(&cluster.cli(&["access", "end-certificates"]), "grant");
@@ -204,7 +206,6 @@ fn after_the_end_of_certificates_only_grants_and_voters_operate() {
             said.err.contains("no longer accepts").then_some(())
         });
     }
-    assert_eq!(allowed_to_the_worker(&cluster, &methods()), Vec::<String>::new());
 
     assert_eq!(run(&cluster, &admin, &["access", "revoke", "ops"]).code, 0);
     let again = cluster.on(1, &["access", "grant", "again", "--role", "admin", "--own-keys"], "");

@@ -86,8 +86,9 @@ fn a_new_agent_with_an_old_name_has_no_old_limits() {
     create(&cluster, &["--processes", "5"], &["/bin/sleep", "infinity"]);
     cluster.wait_ready("f/a", 1, 20);
     cluster.ok(&["agent", "delete", "f/a"]);
+    // The line reaches the log without a flush.
     let forks = "import os, time\nfor n in range(30): os.fork() or time.sleep(1000)\n\
-                 print('made', n, flush=True)\ntime.sleep(1000)";
+                 print('made', n)\ntime.sleep(1000)";
     create(&cluster, &[], &["/usr/bin/python3", "-c", forks]);
     until(20, "thirty processes", || {
         cluster.ok(&["agent", "logs", "f/a"]).contains("made 29").then_some(())
@@ -102,7 +103,7 @@ fn an_agent_cannot_open_more_files_than_its_limit() {
     create(&cluster, &["--open-files", "64"], &["/usr/bin/python3", "-c", open]);
     let log = until(20, "the last file", || {
         let log = cluster.ok(&["agent", "logs", "f/a"]);
-        (!log.is_empty()).then_some(log)
+        log.contains("files").then_some(log)
     });
     let opened: u32 = log.split(' ').next().unwrap().parse().unwrap();
     assert!(opened <= 61 && log.contains("Too many open files"), "{log}");

@@ -114,7 +114,8 @@ fn admit_a_stranger(bots: &mut Nanobots) -> Result<()> {
     assert_eq!(bots.cluster.cli_with(&["secret", "set", &name], "1000:polling1").code, 0);
     let create =
         ["agent", "create", &name, "--runtime=nanobot", "--model=main/judge", "--network=all"];
-    let channel = "--channel=telegram,token=polling1,me=4711,server=http://10.87.0.254:8087";
+    let channel =
+        "--channel=telegram,token=polling1,me=4711,groups=-5,server=http://10.87.0.254:8087";
     let tell_others = |verb| ["n2", "n3"].map(|node| bots.cluster.ok(&["node", verb, node]));
     tell_others("cordon");
     let options = ["--audience=invited", channel, "--forget-after=30d", "--allow-overcommit"];
@@ -138,6 +139,9 @@ fn answer_and_erase(bots: &mut Nanobots, lost: u32) -> Result<()> {
     until(120, "the stored message", || {
         bots.cluster.cli(&["conversation", "read", &name, GUEST]).out.contains("Q82").then_some(())
     });
+    // The bot has no `call_person`, and still reminds its owner of the takeover.
+    let (_, call) = bots.await_report(|it| it["kind"] == "text" && it["customer"] == 4711)?;
+    assert!(call["text"].as_str().is_some_and(|it| it.contains("waits for a person")), "{call}");
     let change = |args: &[&str]| {
         // The lost node may still be the keeper.
         let args = [&["conversation", "--connect-timeout=120"], args].concat();
@@ -161,6 +165,23 @@ fn answer_and_erase(bots: &mut Nanobots, lost: u32) -> Result<()> {
     until(60, "the words in HOME and its copy", || (holders() == 2).then_some(()));
     let said = change(&["erase", &name, GUEST, "--yes"]);
     assert!(holders() == 0 && said.contains("7 more days"), "{said}");
+    answer_in_a_group(bots)
+}
+
+/// Lets a stranger address the bot in the group that its channel names.
+fn answer_in_a_group(bots: &mut Nanobots) -> Result<()> {
+    let name = agent(1);
+    bots.order(
+        &json!({"channel": "polling1", "customer": 3, "number": 83, "text": "Q83 C3", "group": -5}),
+    )?;
+    bots.await_report(|it| it["kind"] == "text" && it["customer"] == -5)?;
+    let read: String = until(60, "the stored answer", || {
+        let read = bots.cluster.cli(&["conversation", "read", &name, "telegram:group:-5"]);
+        Some(read.out).filter(|it| it.contains("bot to telegram:3"))
+    });
+    assert!(read.contains("with the group") && read.contains("guest telegram:3 \""), "{read}");
+    let listed: String = bots.cluster.ok(&["conversation", "list", &name, "--guest=telegram:3"]);
+    assert!(listed.contains("(group)"), "{listed}");
     Ok(())
 }
 
@@ -280,6 +301,11 @@ fn a_bot_checks_the_senders_of_each_channel() -> Result<()> {
 }
 
 #[test]
+fn formatting_changes_no_sign_on_any_channel() -> Result<()> {
+    run_python("cluster-tests/agents/nanobot_formats.py").map(drop)
+}
+
+#[test]
 fn discord_catches_up_and_requests_to_meta_match_another_client() -> Result<()> {
     run_python("cluster-tests/agents/nanobot_judges.py").map(drop)
 }
@@ -292,6 +318,16 @@ fn the_events_of_a_bot_are_short_and_not_stored() -> Result<()> {
 #[test]
 fn codes_link_only_private_chats_once_and_in_time() -> Result<()> {
     run_python("cluster-tests/agents/nanobot_links.py").map(drop)
+}
+
+#[test]
+fn the_folders_of_sandboxes_keep_their_limits() -> Result<()> {
+    run_python("cluster-tests/agents/nanobot_folders.py").map(drop)
+}
+
+#[test]
+fn a_takeover_reminds_and_no_upload_or_quote_escapes_an_erasure() -> Result<()> {
+    run_python("cluster-tests/agents/nanobot_owners.py").map(drop)
 }
 
 #[test]

@@ -75,10 +75,7 @@ fn a_lost_node_is_one_message_and_one_at_its_end() {
     assert!(attempts[2]["time"].as_f64().unwrap() - attempts[1]["time"].as_f64().unwrap() >= 5.0);
     let webhook = requests(&cluster, "webhook", &problem).remove(0);
     let body = webhook["body"].as_str().unwrap();
-    assert!(
-        body.contains("NO_SPARE_VOTER") && body.contains("agents run elsewhere again"),
-        "{body}"
-    );
+    assert!(body.contains("NO_SPARE_VOTER") && body.contains(". Of its "), "{body}");
     let (time, signature) = webhook["signature"].as_str().unwrap()[2..].split_once(",v1=").unwrap();
     assert_eq!(at_switch(&cluster, &["python3", "-c", SIGN, &key, time, body]).trim(), signature);
 

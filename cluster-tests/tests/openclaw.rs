@@ -14,6 +14,7 @@ script_tests! {
     the_tuning_keeps_its_records: "cluster-tests/gateways/openclaw/play tuning.test",
     lazy_imports_behave_like_plain_ones: "cluster-tests/gateways/openclaw/play lazy.test",
     the_rules_for_guests_hold: "cluster-tests/gateways/openclaw/play guests.test",
+    formatting_changes_no_sign: "cluster-tests/gateways/openclaw/play formats.test",
     stored_conversations_are_read: "cluster-tests/gateways/openclaw/play conversations.test",
     whatsapp_survives_two_cuts: "cluster-tests/gateways/openclaw/play whatsapp-cuts 2",
     slow_features_work_with_lazy_imports: "cluster-tests/gateways/openclaw/play features",

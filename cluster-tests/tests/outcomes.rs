@@ -2,7 +2,9 @@
 
 use std::{fs, os::unix::fs::FileExt, path::PathBuf};
 
-use cluster_tests::{CALM, Cluster, host_of, until};
+use cluster_tests::{CALM, Cluster, browser::Browser, host_of, until};
+
+use crate::overview::serve_page;
 
 const SYNC: &str = r#"curl -s -XPOST -H "Authorization: Bearer $FLEET_KEY" $FLEET_URL/home/sync"#;
 const MEMORY: &str = "likes tea\n";
@@ -86,6 +88,43 @@ fn an_agent_that_fails_after_a_move_goes_on_elsewhere_and_status_names_the_node(
     cluster.ok(&["node", "uncordon", &format!("n{home}")]);
     assert!(await_problem(&cluster, "NODE_FAILS_AGENTS").contains(&format!("(n{keeper})")));
     assert_eq!(exec(&cluster, "f/a", "cat memory"), MEMORY);
+}
+
+#[test]
+fn programs_that_crash_late_are_named_and_blame_no_node() {
+    let cluster = Cluster::hosts(2).timers("failing_after_ms = 6000").form(2, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    cluster.ok(&["fleet", "create", "g"]);
+    // On each node, the first run outlasts the 1.5 s that prove a recovery.
+    create(&cluster, "f/a", "mkdir $FLEET_NODE_NAME && sleep 5; exit 2");
+    create(
+        &cluster,
+        "g/b",
+        "echo >>runs; [ $(wc -l <runs) -gt 3 ] && exec sleep infinity; sleep 3; exit 2",
+    );
+    let first: u32 = await_host(&cluster, "f/a", |_| true);
+    until(90, "two crashes on the other node", || {
+        assert_eq!(problems(&cluster, "NODE_FAILS_AGENTS"), [""; 0]);
+        let agent = cluster.agent("f/a");
+        (agent["starts"].as_u64() > Some(2) && host_of(&agent) != first).then_some(())
+    });
+    cluster.ok(&["agent", "stop", "f/a"]);
+    let message: String = await_problem(&cluster, "AGENT_CRASHING");
+    assert!(message.contains("g/b has crashed at least 3 times"), "{message}");
+
+    let (_web, link) = serve_page(&cluster, &cluster.context());
+    let mut browser = Browser::start(&cluster, &[]);
+    browser.open(&link);
+    browser.wait_for("g/b keeps crashing");
+    assert!(!browser.shows("All is well"));
+    browser.inspect("crashes");
+    browser.look(390, 844, "light");
+    browser.value("location.hash = 'agents/g/b'");
+    browser.wait_for("It is ready");
+    browser.wait_for("exit code 2");
+    browser.inspect("crashes-agent");
+    cluster.ok(&["agent", "restart", "g/b"]);
+    assert_eq!(problems(&cluster, "AGENT_CRASHING"), [""; 0]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{BufRead, BufReader},
+    os::unix::fs::PermissionsExt,
     path::Path,
     process::{Child, Stdio},
     time::{Duration, Instant},
@@ -143,7 +144,7 @@ fn a_broken_stream_resumes_without_a_gap() {
     reader.read_until(&cluster, other, |it| count(it) >= events);
     assert_eq!(count(&reader), events);
     let lost = reader.status.problems.iter().find(|it| it.reason == "NODE_FENCED").unwrap();
-    assert_eq!(lost.command, format!("fleet-cluster events --node n{leader}"));
+    assert_eq!(lost.command, format!("fleet-cluster node last-loss n{leader}"));
     assert!(lost.start_time.is_some() && lost.subject.starts_with("nodes/"), "{lost:?}");
     let top = cluster.ok(&["top"]);
     assert!(top.contains("things need you") && top.contains("LOST"), "{top}");
@@ -229,6 +230,22 @@ fn metrics_and_the_page_need_a_credential() {
     assert!(of_agent.out.ends_with("401"), "{of_agent:?}");
 
     assert_the_page_needs_a_session(&cluster);
+    assert_the_browser_gets_its_link_in_no_argument(&cluster);
+}
+
+fn assert_the_browser_gets_its_link_in_no_argument(cluster: &Cluster) {
+    let browser = cluster.shared().join("browser");
+    let script = "#!/bin/sh\necho \"$* $(curl -s --noproxy '*' -w '%{redirect_url}' $1)\" >$0.saw";
+    fs::write(&browser, script).unwrap();
+    fs::set_permissions(&browser, fs::Permissions::from_mode(0o755)).unwrap();
+    let mut web = cluster.command_at_switch(binary());
+    web.args(["web", "--context"]).arg(cluster.context()).env("BROWSER", &browser);
+    let _web = Running(web.stdout(Stdio::null()).spawn().unwrap());
+    let saw: String = until(30, "the browser", || {
+        fs::read_to_string(browser.with_extension("saw")).ok().filter(|it| it.ends_with('\n'))
+    });
+    let (argument, place) = saw.split_once(' ').unwrap();
+    assert!(!argument.contains("#login/") && place.contains("/#login/"), "{saw:.80}");
 }
 
 fn assert_the_page_needs_a_session(cluster: &Cluster) {

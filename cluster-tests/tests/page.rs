@@ -87,8 +87,12 @@ pub fn serve(cluster: &Cluster, context: impl AsRef<std::ffi::OsStr>) -> Running
 }
 
 fn link(cluster: &Cluster, name: &str, role: &str, fleet: &str) -> String {
+    link_with(cluster, name, role, fleet, &[])
+}
+
+fn link_with(cluster: &Cluster, name: &str, role: &str, fleet: &str, options: &[&str]) -> String {
     let grant = ["access", "grant", name, "--role", role, "--fleet", fleet, "--page", URL];
-    cluster.ok(&grant).trim().into()
+    cluster.ok(&[&grant[..], options].concat()).trim().into()
 }
 
 pub fn phone(cluster: &Cluster, link: &str) -> Browser {
@@ -123,7 +127,7 @@ fn assert_markdown_is_safe_and_survives_a_reload(browser: &mut Browser) {
         browser,
         "**Bold** [a](javascript:alert(1)) [b](/logout) ![menu](https://menu.test/a.png)",
     );
-    let shown = "Bold a b menu (menu.test)";
+    let shown = "Bold [a](javascript:alert(1)) [b](/logout) menu (menu.test)";
     browser.wait_for(shown);
     browser.value("document.body.replaceChildren(); location.reload()");
     browser.wait_for(shown);
@@ -160,10 +164,23 @@ fn admit(browser: &mut Browser) {
     browser.wait_for("Admitted");
 }
 
+/// Returns the page's answer to a link, with its headers.
+fn log_in(cluster: &Cluster, link: &str) -> String {
+    let code = format!("authorization: Bearer {}", link.trim().rsplit('/').next().unwrap());
+    curl(cluster, &["-ki", "-XPOST", "-H", &code, &format!("{URL}/login")])
+}
+
+fn assert_links_work_once(cluster: &Cluster) {
+    for (name, options) in [("plain", &[][..]), ("stated", &["--once"])] {
+        let link: String = link_with(cluster, name, "viewer", "cedar", options);
+        assert_status(&log_in(cluster, &link), "200");
+        assert_status(&log_in(cluster, &link), "401");
+    }
+}
+
 /// Logs in with a link, and returns a function that makes requests with a path and curl's options.
 fn session<'a>(cluster: &'a Cluster, link: &str) -> impl Fn(&str, &[&str]) -> String + use<'a> {
-    let code = format!("authorization: Bearer {}", link.trim().rsplit('/').next().unwrap());
-    let answer = curl(cluster, &["-ki", "-XPOST", "-H", &code, &format!("{URL}/login")]);
+    let answer = log_in(cluster, link);
     let cookie = answer.split_once("set-").expect(&answer).1.split(';').next().unwrap().to_owned();
     move |path, options| {
         curl(cluster, &[&["-k", "-H", &cookie, &format!("{URL}/{path}")], options].concat())
@@ -266,7 +283,8 @@ fn assert_loopback_acts_only_on_request(cluster: &Cluster) {
 fn two_owners_look_after_their_own_bots() {
     let (cluster, _provider) = two_shops();
     let web = serve(&cluster, cluster.context());
-    let marias = link(&cluster, "maria", "owner", "cedar");
+    assert_links_work_once(&cluster);
+    let marias = link_with(&cluster, "maria", "owner", "cedar", &["--reusable"]);
     let mut maria = phone(&cluster, &marias);
     let mut ben = phone(&cluster, &link(&cluster, "ben", "owner", "birch"));
     maria.wait_for("Guests are not served");

@@ -2,6 +2,8 @@
 //!
 //! `FLEET_PICTURES=FOLDER` saves the screens.
 
+mod operator;
+
 use std::{fs, path::PathBuf, process::Command, time::Instant};
 
 use cluster_tests::{
@@ -85,7 +87,7 @@ impl Story {
             cluster.cli_with(&["apply", "-", "--no-wait"], &TEMPLATE.replace("RUNTIME", runtime));
         assert_eq!(said.code, 0, "{said:?}");
         let operators_link =
-            cluster.ok(&["access", "grant", "boss", "--role=admin", "--page", PAGE]);
+            cluster.ok(&["access", "grant", "boss", "--role=admin", "--page", PAGE, "--reusable"]);
         let name = "--host-resolver-rules=MAP bots.test 10.87.0.254:8444";
         let mut phone = Browser::start(cluster, &["--ignore-certificate-errors", name]);
         phone.look(390, 844, "light");
@@ -190,9 +192,21 @@ impl Story {
         assert!(!self.guest_reads(answer).contains("seven"), "the bot must be silent");
     }
 
+    /// Goes back to the screen with a text, and forward again.
+    fn leave_and_return(&mut self, text: &str) {
+        self.phone.value("history.back()");
+        self.phone.wait_for(text);
+        self.phone.value("history.forward()");
+    }
+
     fn change_the_hours(&mut self) {
         self.tap(&["cedar", "Edit the bot"]);
+        self.phone.fill("Persona", " ");
+        self.tap(&["Save"]);
+        self.see("Not saved. The persona is empty", "empty-persona");
         self.phone.fill("Persona", "The café opens at seven.");
+        self.leave_and_return("Guests are served");
+        self.see("Your changes are not saved yet.", "form-draft");
         self.tap(&["Save"]);
         self.phone.wait_for("Your edit is being tried");
         self.see("Your edit is in force", "form");
@@ -202,6 +216,8 @@ impl Story {
     fn go_on_at_another_node(&mut self) {
         self.tap(&["cedar", "Conversations", GUEST]);
         self.phone.fill("Message", "A draft");
+        self.leave_and_return("1 conversation");
+        self.phone.wait_for("The bot is silent here");
         let cluster = &mut self.world.cluster;
         let lost = host_of(&cluster.agent(BOT));
         self.hosts.retain(|it| *it != lost);
@@ -235,9 +251,14 @@ impl Story {
         self.phone.wait_for("The bot is silent here");
         assert!(!self.phone.shows("stopped trying"));
         tell(&self.world.cluster, "ban", "a=");
-        self.phone.fill("Message", "Anything else?");
+        self.phone.fill("Message", "**Anything** else?");
         self.tap(&["Send"]);
         self.phone.wait_for("Not delivered. The bot has stopped trying.");
+        assert!(self.phone.shows("**Anything** else?"), "a person's text is no Markdown");
+        self.tap(&["Conversations"]);
+        self.phone.wait_for("1 conversation");
+        assert!(self.phone.shows("**Anything** else?"), "not in a preview either");
+        self.tap(&[GUEST]);
     }
 
     fn block_and_erase(&mut self) {

@@ -1,5 +1,7 @@
 //! A real nanobot with `idle: stop`, whose guests write on Telegram and in the web chat.
 
+use std::{fs, time::Instant};
+
 use cluster_tests::{
     nanobots::{Nanobots, agent},
     until,
@@ -51,6 +53,32 @@ fn a_bot_rests_answers_by_webhook_and_polls_again() {
     bots.ask(&[0]).unwrap();
     let shown: String = bots.cluster.ok(&["agent", "get", &agent(0)]);
     assert!(shown.contains("telegram polls"), "{shown}");
+}
+
+#[test]
+fn slow_the_webhook_of_a_resting_bot_leaves_a_lost_voter() {
+    let mut bots: Nanobots = Nanobots::with_webhooks(None).unwrap();
+    let names: String = (1..=3).map(|node| format!("10.87.0.{node} bots.example.com\n")).collect();
+    let roots = bots.cluster.shared().join("entry.pem");
+    for node in 1..=3 {
+        fs::write(bots.cluster.folder(node, "hosts"), &names).unwrap();
+        bots.cluster.end(node, "KILL");
+        bots.cluster.start_with(node, |daemon| {
+            daemon.env("SSL_CERT_FILE", &roots);
+        });
+    }
+    bots.cluster.wait_active(3);
+    bots.order(&json!({"resolved": "10.87.0.3"})).unwrap();
+    bots.on_first_node(|it| it.apply(1, |_, spec| Nanobots::let_rest(spec, IDLE_AFTER_S))).unwrap();
+    bots.await_rest().unwrap();
+
+    let began: Instant = Instant::now();
+    bots.kill(3);
+    let (at, moved) = bots.await_report(|it| it["kind"] == "setWebhook").unwrap();
+    assert!(moved["address"] == "10.87.0.1" || moved["address"] == "10.87.0.2", "{moved}");
+    assert!((at - began).as_secs() < 60 && !bots.cluster.populated(1), "{:?}", at - began);
+    // The bot takes an update only at its path, and with its secret.
+    bots.ask(&[0]).unwrap();
 }
 
 #[test]

@@ -5,7 +5,10 @@ use std::{fs, path::Path, time::Instant};
 use cluster_tests::{CALM, Cluster, Said, until};
 use serde_json::Value;
 
-use crate::backup_target::{KEEP_TWO, create, ids, memory, remember, restic};
+use crate::{
+    backup_checks::Disk,
+    backup_target::{KEEP_TWO, create, ids, memory, remember, restic},
+};
 
 const PAY: [&str; 7] =
     ["task", "submit", "f/payer", "--key", "pay-17", "--", "echo paid >> memory"];
@@ -79,10 +82,11 @@ fn stated_loss(cluster: &Cluster) -> f64 {
 
 #[test]
 fn a_damaged_home_waits_alone_and_a_named_backup_is_neither_mixed_nor_removed() {
+    let disk = Disk::new("32m");
     let mut cluster = Cluster::hosts(1).form(1, CALM);
     let [paid, open] = populate(&cluster);
     let [kept, revoked] = ["kept", "revoked"].map(|name| grant(&cluster, name));
-    let (before, folder) = (cluster.shared().join("before"), cluster.shared().join("backups"));
+    let (before, folder) = (disk.0.path().join("before"), disk.0.path().join("backups"));
     fs::create_dir(&before).unwrap();
     let set = cluster.cli(&[&["backup", "to", before.to_str().unwrap()], &KEEP_TWO[..]].concat());
     assert!(set.code == 0 && set.err.contains("f/odd: pipe (a socket"), "{set:?}");

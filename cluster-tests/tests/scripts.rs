@@ -34,6 +34,10 @@ script_tests! {
     skills_come_from_git_and_clawhub: "python3 -B cluster-tests/clients/skills.py",
     the_durable_redis_of_the_guide_evicts_nothing:
         r#""$(cluster-tests/tools/install-databases)/bin/python" cluster-tests/agents/durable_redis.py"#,
+    the_installer_changes_nothing_unless_each_check_passes: "cluster-tests/machines/test-installer",
+    slow_the_quickstart_runs_a_real_bot: "cluster-tests/machines/test-quickstart",
+    slow_the_quickstart_runs_a_small_model: "cluster-tests/machines/test-quickstart --small-model",
+    slow_one_download_serves_debian_12_and_13: "cluster-tests/machines/test-download",
     slow_the_locked_crates_are_allowed: "cluster-tests/tools/check-dependencies",
     slow_a_release_fills_an_index_of_apt: "cluster-tests/machines/test-release",
     slow_plain_cargo_test_needs_no_root: "cluster-tests/tools/test-without-root",

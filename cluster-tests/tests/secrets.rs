@@ -109,8 +109,8 @@ fn a_secret_is_only_where_its_agents_are() {
         let create = ["agent", "create", agent, "--runtime", "exec", "--allow-overcommit"];
         cluster.ok(&[&create[..], options, &["--", "sh", "-c"], script].concat());
     };
-    // The command finds the voter, although its context names only the worker.
-    cluster.point_at(&[2]);
+    // The command finds the voter, although its context begins with the worker.
+    cluster.point_at(&[2, 1]);
     let set = |value: &str| cluster.cli_with(&["secret", "set", "f/openai"], &format!("{value}\n"));
     assert_eq!(set(VALUES[0]).code, 0);
     cluster.ok(&["fleet", "create", "f", "--secret", "openai"]);

@@ -14,7 +14,7 @@ use fleet_client::{Client, Context};
 use fleet_proto::v1::{WaitForAgentsRequest, wait_service_client::WaitServiceClient};
 
 use crate::{
-    backup_target::{create, restic},
+    backup_target::{OWN_DISK, create, restic},
     grants::grant,
     models::{assert_answer, call, shell},
 };
@@ -75,6 +75,14 @@ fn a_failed_setup_is_put_back_and_a_new_node_repeats_a_good_one() {
     let unstated =
         manifest.replace("from: app, gitignored: skip", &format!("from: {:?}", shared.join("app")));
     assert_said(&cluster.cli_with(&["plan", "-"], &unstated), 2, "Git ignores \".env\"");
+    fs::create_dir(shared.join("git")).unwrap();
+    write("git/ignore", "key.pem");
+    write("app/key.pem", "");
+    write("unstated.yaml", &unstated);
+    let mut plan = cluster.operator().command(&["plan", "unstated.yaml"]);
+    let planned = plan.current_dir(&shared).env("XDG_CONFIG_HOME", &shared).output().unwrap();
+    assert!(String::from_utf8_lossy(&planned.stderr).contains("\"key.pem\""), "{planned:?}");
+    fs::remove_file(shared.join("app/key.pem")).unwrap();
     write("f.yaml", &manifest);
     let apply = |program: &str| {
         write("app/bot", &format!("#!/bin/sh\n{program} $(wc -l <.fleet-setup/runs)\n"));
@@ -348,7 +356,7 @@ fn slow_a_backup_lacks_the_result_and_a_restore_makes_it_again() {
     create(&cluster, "f/a", &["--setup=echo made >$FLEET_SETUP_DIR/library"]);
     let folder = cluster.shared().join("backups");
     fs::create_dir(&folder).unwrap();
-    let password = cluster.ok(&["backup", "to", folder.to_str().unwrap()]);
+    let password = cluster.ok(&["backup", "to", folder.to_str().unwrap(), OWN_DISK]);
     let found = restic(&folder, password.trim(), &["find", "--no-lock", "memory", "library"]);
     assert!(found.contains("memory") && !found.contains("library"), "{found}");
     cluster.ok(&["backup", "restore", "f/a"]);

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::{domain::World, idle::forming, long::moving_in::Installation, overview::Running};
 
-const PEER: &str = include_str!("../agents/socket_peer.py");
+pub const PEER: &str = include_str!("../agents/socket_peer.py");
 
 fn create(cluster: &Cluster, options: &[&str]) {
     let create = ["agent", "create", "f/a", "--runtime", "exec", "--public-socket", "/live"];
@@ -103,7 +103,7 @@ exec "$@" >>"$HOME/log" 2>&1
 "#;
 
 /// Runs OpenClaw's command line beside the gateway, and returns its JSON or its error.
-fn ask_gateway(cluster: &Cluster, words: &[&str]) -> Value {
+pub fn ask_gateway(cluster: &Cluster, words: &[&str]) -> Value {
     let exec = ["agent", "exec", "-n", "home/claw", "--", "openclaw"];
     let said = cluster.cli(&[&exec[..], words, &["--json"]].concat());
     if said.code != 0 {
@@ -113,7 +113,7 @@ fn ask_gateway(cluster: &Cluster, words: &[&str]) -> Value {
 }
 
 /// Waits for a request in a list of the gateway, and returns it.
-fn await_request(cluster: &Cluster, list: &[&str], pointer: &str) -> Value {
+pub fn await_request(cluster: &Cluster, list: &[&str], pointer: &str) -> Value {
     until(300, "a request", || ask_gateway(cluster, list).pointer(pointer).cloned())
 }
 

@@ -1,8 +1,8 @@
-//! After the loss of a node, its agents start in the order of need.
+//! Agents start in the order of need, and no start waits for the HOME of another agent.
 
 use std::fs;
 
-use cluster_tests::{Cluster, until};
+use cluster_tests::{Cluster, until, until_deadline};
 
 const SYNC: &str = r#"curl -s -XPOST -H "Authorization: Bearer $FLEET_KEY" $FLEET_URL/home/sync"#;
 /// An agent whose start takes a whole slot, and never ends if its HOME has the file `hang`.
@@ -27,16 +27,22 @@ const AGENTS: [(&str, &str, i32); 11] = [
     ("g/late-chat", "command", -1),
 ];
 
-/// Returns a cluster whose agents run on node 2, and whose node 1 starts one agent at a time.
-fn cluster() -> Cluster {
-    let cluster = Cluster::hosts(2);
-    cluster.configure(1, "starts_at_once = 1\n");
+/// Makes node 1 a voter and node 2 a worker.
+fn with_worker(cluster: Cluster) -> Cluster {
     let mut cluster = cluster.form(1, "default");
     assert_eq!(cluster.join(2, &cluster.token(&["--role", "worker"])).code, 0);
     cluster.start(2);
     until(30, "the worker", || cluster.log(2).contains("this node is ready").then_some(()));
     cluster.point_at(&[1]);
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
+    cluster
+}
+
+/// Returns a cluster whose agents run on node 2, and whose node 1 starts one agent at a time.
+fn cluster() -> Cluster {
+    let cluster = Cluster::hosts(2);
+    cluster.configure(1, "starts_at_once = 1\n");
+    let cluster = with_worker(cluster);
     cluster.ok(&["node", "cordon", "n1"]);
     cluster.ok(&["fleet", "create", "f"]);
     cluster.ok(&["fleet", "create", "g"]);
@@ -90,4 +96,55 @@ fn agents_start_by_work_priority_last_use_and_fleet() {
     cluster.wait_ready("g/late-task", 2, 30);
     cluster.ok(&["agent", "send", "g/late-chat", "hello"]);
     assert_eq!(started(&cluster)[8..], ["g/late-task", "g/late-chat"]);
+}
+
+/// Ends after SIGTERM only once its HOME has the file `go`.
+const LEAVING: &str = "trap 'touch leaving; until [ -e go ]; do sleep 0.1; done; exit' TERM; \
+                       touch trapped; while :; do sleep 1 & wait $!; done";
+
+#[test]
+fn two_nodes_with_one_start_slot_go_on_while_each_waits_for_homes_from_the_other() {
+    let cluster = Cluster::hosts(2);
+    (1..=2).for_each(|node| cluster.configure(node, "starts_at_once = 1\n"));
+    let cluster = with_worker(cluster);
+    cluster.ok(&["fleet", "create", "f"]);
+    let create_on = |node: u32, name: &str| {
+        let other: String = format!("n{}", 3 - node);
+        cluster.ok(&["node", "cordon", &other]);
+        let create = ["agent", "create", name, "--runtime", "exec", "--allow-overcommit"];
+        cluster.ok(&[&create[..], &["--no-wait", "--", "/bin/sh", "-c", LEAVING]].concat());
+        until(30, "a node", || (cluster.agent(name)["generation"] == "1").then_some(()));
+        cluster.ok(&["node", "uncordon", &other]);
+    };
+    let file = |node: u32, path: String| cluster.folder(node, "fleets").join(path);
+    // Short starts take half a slot, so each node gets two.
+    let moving: [(u32, &str); 4] = [(1, "f/a"), (1, "f/b"), (2, "f/c"), (2, "f/d")];
+    moving.iter().for_each(|(node, name)| create_on(*node, name));
+    let leave = |(from, name): (u32, &str)| -> fs::File {
+        let has = |mark: &str| file(from, format!("{name}/{mark}")).exists().then_some(());
+        until(30, "the trap", || has("trapped"));
+        cluster.ok(&["agent", "move", name, "--to", &format!("n{}", 3 - from), "--no-wait"]);
+        until(30, "the stop", || has("leaving"));
+        // A node reads no HOME while another operation holds this lock.
+        let store: fs::File = fs::File::open(file(from, format!(".homes/{name}"))).unwrap();
+        store.lock().unwrap();
+        fs::write(file(from, format!("{name}/go")), "").unwrap();
+        until(30, "the move", || (cluster.agent(name)["generation"] == "2").then_some(()));
+        store
+    };
+    let locks: [fs::File; 4] = moving.map(leave);
+
+    create_on(1, "f/new");
+    create_on(2, "f/newer");
+    // A start that hangs would free its slot after 30 s.
+    let is_ready = |name: &&str| cluster.agent(name)["state"] == "STATE_READY";
+    until_deadline(25, "both starts", || ["f/new", "f/newer"].iter().all(is_ready).then_some(()));
+    until(30, "the reason", || {
+        cluster.agent("f/a")["stateMessage"].as_str()?.find("waits for its HOME")
+    });
+    drop(locks);
+    for (from, name) in moving {
+        assert_eq!(cluster.wait_ready(name, 2, 30), 3 - from);
+        assert!(file(3 - from, format!("{name}/go")).exists(), "{name} has its last write");
+    }
 }

@@ -5,7 +5,9 @@ use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
 use cluster_tests::{CALM, Cluster, until};
 
-use crate::backup_target::{assert_fails, burn_and_restore, create, is_stored, memory, remember};
+use crate::backup_target::{
+    OWN_DISK, assert_fails, burn_and_restore, create, is_stored, memory, remember,
+};
 
 /// Adds a worker on which restic fails, so that no order with the password can succeed there.
 fn add_worker(cluster: &mut Cluster, host: u32) {
@@ -24,7 +26,7 @@ fn add_worker(cluster: &mut Cluster, host: u32) {
 pub fn back_up_to(cluster: &Cluster, name: &str) -> (String, String) {
     let folder = cluster.shared().join(name).to_str().unwrap().to_owned();
     fs::create_dir(&folder).unwrap();
-    let password = cluster.ok(&["backup", "to", &folder]).trim().to_owned();
+    let password = cluster.ok(&["backup", "to", &folder, OWN_DISK]).trim().to_owned();
     (folder, password)
 }
 

@@ -5,6 +5,7 @@
 #![allow(clippy::print_stdout, reason = "the story prints its times")]
 
 mod approvals;
+mod granite;
 mod knowledge;
 
 use std::{fs, time::Instant};
@@ -58,7 +59,8 @@ impl Cafe {
             .replace("runtime: nanobot", &format!("runtime: {runtime}\n        network: all"))
             .replace(
                 "tests:",
-                "tests:\n            - {message: A table!, calls: book, contains: Done}",
+                "tests:\n            - {message: A table!, calls: book, contains: Done}\n            \
+                 - {message: My tables?, contains: 'Booked: nothing'}",
             );
         let cafe = Self { manifest, _stand_ins, world };
         cafe.reads("texts");
@@ -72,6 +74,13 @@ impl Cafe {
     fn ok(&self, command: &str, input: &str) -> String {
         let said = self.world.cluster.cli_with(&Vec::from_iter(command.split(' ')), input);
         assert_eq!(said.code, 0, "{command}: {said:?}");
+        said.out
+    }
+
+    /// Returns the bot's actions while a node is lost, which makes the list incomplete.
+    fn actions_without_a_node(&self) -> String {
+        let said = self.world.cluster.cli(&["agent", "actions", BOT]);
+        assert!(said.code == 7 && said.err.contains("actions may be missing"), "{said:?}");
         said.out
     }
 
@@ -118,8 +127,11 @@ impl Cafe {
         );
         let said = self.apply(&self.manifest);
         assert_eq!(said.code, 0, "{said:?}");
-        assert_eq!(self.ok("agent test cafe/host", "").matches("passed").count(), 3);
+        assert_eq!(self.ok("agent test cafe/host", "").matches("passed").count(), 4);
         assert!(!self.get("texts").contains("waits"), "a test calls nobody");
+        let send = |option: &str| self.world.cluster.ok(&["agent", "send", BOT, option, "A table"]);
+        assert!(send("--session=anna").contains("Only a guest"));
+        assert!(send("--guest=anna").contains("Booked: 2 seats at 19:00"));
     }
 
     /// Logs the owner in at a node that will stay.
@@ -253,6 +265,7 @@ fn tell_the_story(cafe: &mut Cafe) {
     knowledge::check_a_small_file(cafe, &mut phone);
     knowledge::read_a_pdf(cafe);
     knowledge::outlast_faults_of_the_model(cafe, &mut phone);
+    knowledge::pass_over_refused_rows(cafe);
     // The rest of the story shows that a bot without its vectors serves on.
     cafe.get("vectors?state=down");
     upload(&mut phone, "prices.csv", PRICES);
@@ -272,7 +285,7 @@ fn tell_the_story(cafe: &mut Cafe) {
     cafe.book_while_the_node_dies();
     cafe.writes(1, "What does tea cost?");
     cafe.reads("Product: Tea | Price: 3.50");
-    let actions = cafe.ok("agent actions cafe/host", "");
+    let actions = cafe.actions_without_a_node();
     for what in [" asked ", " called: ok "] {
         let is_it = |line: &str| line.contains(what) && line.ends_with("search_knowledge");
         assert!(actions.lines().any(is_it), "{what}: {actions}");

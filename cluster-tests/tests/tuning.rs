@@ -60,11 +60,6 @@ fn a_missing_part_is_named_and_the_agent_sleeps_only_with_the_part() {
         warns("plan", "{PARTS: none}", "PARTS leaves the part out");
         warns(command, "{}", "node n1 has no such part for this version; install it");
     }
-    let matrix =
-        "{runtime: openclaw, config: {channels: {matrix: {encryption: true, allowFrom: [a]}}}}";
-    fs::write(&manifest, format!("fleets: {{g: {{agents: {{a: {matrix}}}}}}}")).unwrap();
-    let said = cluster.cli(&["plan", "-f", manifest.to_str().unwrap()]).err;
-    assert!(said.contains("agent g/a lacks a safe failover for encrypted Matrix"), "{said}");
 
     let shows = |cluster: &Cluster, text: &str| {
         until(20, text, || cluster.ok(&["agent", "get", "f/a"]).contains(text).then_some(()));

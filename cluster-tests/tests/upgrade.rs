@@ -85,7 +85,8 @@ fn assert_nodes_work_together(cluster: &Cluster, agent: &str) {
         cluster.ok(&["agent", "move", agent, &format!("n{next}")]);
         assert_eq!(cluster.wait_ready(agent, u64::from(step) + 2, 60), next);
         for entry in 1..=NODES {
-            cluster.point_at(&[entry]);
+            // A worker of this build leaves the call to a voter.
+            cluster.point_at(&[entry, entry % NODES + 1]);
             assert_eq!(shell(cluster, agent, "cat luggage"), "packed", "through n{entry}");
         }
     }

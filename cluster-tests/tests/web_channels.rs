@@ -32,6 +32,9 @@ const SECRETS: [&str; 7] = [
     "twilio",
 ];
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
+const SITE: &str = "http://10.87.0.254:8086/site";
+const BUTTON: &str = "document.querySelector('[aria-expanded]')";
+const FIELD: &str = "document.querySelector('textarea').value";
 const LINKS: &str = "**Our** [menu](https://cafe.test/menu), [trap](javascript:alert(1))";
 
 struct Cafe {
@@ -206,8 +209,11 @@ fn meet_a_person(cafe: &Cafe, phone: &mut Browser) {
     phone.click("Save");
     phone.wait_for("ada@example.com");
     assert!(cluster.ok(&["conversation", "read", BOT, &chat]).contains("\"Ada\"\nhas left"));
-    cluster.ok(&["conversation", "answer", BOT, &chat, "Maria here."]);
-    await_true(phone, "document.querySelector('.person')?.innerText.includes('Maria here.')");
+    cluster.ok(&["conversation", "answer", BOT, &chat, "**Maria** here."]);
+    await_true(phone, "document.querySelector('.person')?.innerText.includes('**Maria** here.')");
+    cluster.ok(&["conversation", "block", BOT, &chat]);
+    ask(phone, "Still there?", "Please contact us in another way.");
+    assert_eq!(phone.value(FIELD), "Still there?");
     let arabic = json!({"userAgent": "test", "acceptLanguage": "xx,ar-EG"});
     phone.call("Emulation.setUserAgentOverride", &arabic);
     phone.open("https://bots.test/chat/cafe/host");
@@ -220,62 +226,106 @@ fn meet_a_person(cafe: &Cafe, phone: &mut Browser) {
 }
 
 fn browse_the_shop(cafe: &Cafe, phone: &mut Browser) {
-    let site = format!("{STAND_INS}/site");
-    let button = "document.querySelector('[aria-expanded]')";
     phone.look(1_280, 800, "light");
-    phone.open(&site);
-    await_true(phone, &format!("!!{button} && !document.querySelector('iframe')"));
+    phone.open(SITE);
+    await_true(phone, &format!("!!{BUTTON} && !document.querySelector('iframe')"));
     let widget = checkout("crates/page/assets/widget.js");
     let packed = Command::new("gzip").arg("-c").arg(widget).output().unwrap().stdout.len();
     assert!((1..=5_000).contains(&packed), "{packed}");
-    phone.value(&format!("told = 0; onmessage = () => (told += 1); {button}.click()"));
+    phone.value(&format!("told = 0; onmessage = () => (told += 1); {BUTTON}.click()"));
     // The frame reports after its start, after its first read, and once it has the focus.
     await_true(phone, "told >= 3");
-    await_true(phone, &format!("{button}.style.backgroundColor === 'rgb(138, 75, 31)'"));
+    await_true(phone, &format!("{BUTTON}.style.backgroundColor === 'rgb(138, 75, 31)'"));
     await_true(phone, "document.activeElement.matches('iframe')");
     phone.call("Input.insertText", &json!({"text": "Q5"}));
     phone.press("Enter");
     let chat = chat_with(cafe, "A5");
-    phone.open(&format!("{site}?next"));
-    await_true(phone, &format!("!!location.search && {button}?.ariaExpanded === 'true'"));
+    phone.open(&format!("{SITE}?next"));
+    await_true(phone, &format!("!!location.search && {BUTTON}?.ariaExpanded === 'true'"));
     phone.save_picture("chat-widget");
-    phone.value(&format!("{button}.click()"));
-    phone.open(&site);
+    phone.value(&format!("{BUTTON}.click()"));
+    phone.open(SITE);
     cafe.world.cluster.ok(&["conversation", "say", BOT, &chat, "Your table is free."]);
-    await_true(phone, &format!("/[12]/.test({button}?.innerText)"));
-    phone.value(&format!("{button}.click()"));
-    await_true(phone, &format!("{button}.innerText === ''"));
+    await_true(phone, &format!("/[12]/.test({BUTTON}?.innerText)"));
+    phone.value(&format!("{BUTTON}.click()"));
+    await_true(phone, &format!("{BUTTON}.innerText === ''"));
     assert!(!phone.shows("Your table"), "the browser reports no refusal of the frame");
+}
+
+/// Opens the widget on a phone while the bot's node has no power.
+fn open_the_widget_too_early(shopper: &mut Browser) {
+    shopper.value(&format!("{BUTTON}.click()"));
+    shopper.wait_for("The chat does not answer right now.");
+    shopper.save_picture("chat-widget-away");
+}
+
+fn go_back_from_the_widget(shopper: &mut Browser) {
+    await_true(shopper, "document.querySelector('iframe').offsetWidth === innerWidth");
+    assert!(!shopper.shows("does not answer"));
+    shopper.save_picture("chat-widget-phone");
+    shopper.value("history.back()");
+    await_true(
+        shopper,
+        &format!("{BUTTON}.ariaExpanded === 'false' && location.href === {SITE:?}"),
+    );
+}
+
+/// Two tabs write to a stopped bot. Then one tab closes, and the other loads again with a draft.
+fn outlast_a_stop(cafe: &Cafe, phone: &mut Browser) {
+    let other_field: &str = "other.document.querySelector('textarea')";
+    phone.value("void (other = open(location))");
+    await_true(phone, "other.document.body.innerText.includes('A1')");
+    phone.call("Page.bringToFront", &json!({}));
+    cafe.world.cluster.ok(&["agent", "stop", BOT]);
+    phone.value(&format!("{other_field}.value = 'Q6'; {other_field}.form.requestSubmit()"));
+    ask(phone, "Q4", "This chat is closed");
+    phone.fill("Write a message", "A draft");
+    phone.value("other.close(); document.body.replaceChildren(); location.reload()");
+    phone.wait_for("This chat is closed");
+    phone.inspect("chat-closed");
+    cafe.world.cluster.ok(&["agent", "start", BOT, "--timeout", "3m"]);
+    for text in ["Cedar Café", "A6", "A4"] {
+        phone.wait_for(text);
+    }
+    assert_eq!(phone.value(FIELD), "A draft");
+    phone.fill("Write a message", "");
 }
 
 fn visit(cafe: &mut Cafe) {
     cafe.await_copy();
     let (host, [other, _]) = cafe.avoid_host();
     let name = format!("--host-resolver-rules=MAP bots.test 10.87.0.{other}");
-    let mut phone = Browser::start(&cafe.world.cluster, &["--ignore-certificate-errors", &name]);
-    phone.look(390, 844, "light");
-    phone.patience = 180;
+    let [mut phone, mut shopper] = [(); 2].map(|()| {
+        let mut browser =
+            Browser::start(&cafe.world.cluster, &["--ignore-certificate-errors", &name]);
+        browser.look(390, 844, "light");
+        browser.patience = 180;
+        browser
+    });
+    shopper.open(SITE);
+    await_true(&mut shopper, &format!("!!{BUTTON}"));
     phone.open("https://bots.test/chat/cafe/host");
     for text in ["Cedar Café", "An AI answers here.", "Ask me about our menu"] {
         phone.wait_for(text);
     }
     ask(&mut phone, MARKUP, &format!("You wrote {MARKUP}"));
-    ask(&mut phone, LINKS, "You wrote Our menu (cafe.test), trap");
+    ask(&mut phone, LINKS, "You wrote Our menu (cafe.test), [trap](javascript:alert(1))");
+    assert_eq!(phone.value(&read_checkout("cluster-tests/clients/formatting.js")), json!([]));
     assert_eq!(phone.value("[...document.links].map(String)"), json!(["https://cafe.test/menu"]));
     assert_eq!(phone.value("document.body.innerText.split('An AI answers').length"), 2);
     ask(&mut phone, "Q1", "A1");
     phone.inspect("chat-light");
     cafe.world.cluster.power_off(host);
+    open_the_widget_too_early(&mut shopper);
     ask(&mut phone, "Q2", "A2");
+    go_back_from_the_widget(&mut shopper);
+    drop(shopper);
     phone.open("https://bots.test/chat/cafe/host/");
     phone.wait_for("A1");
     phone.look(390, 844, "dark");
     phone.inspect("chat-dark");
 
-    cafe.world.cluster.ok(&["agent", "stop", BOT]);
-    ask(&mut phone, "Q4", "This chat is closed");
-    cafe.world.cluster.ok(&["agent", "start", BOT, "--timeout", "3m"]);
-    phone.wait_for("A4");
+    outlast_a_stop(cafe, &mut phone);
 
     phone.value("localStorage.clear()");
     phone.open("https://bots.test/chat/cafe/host");

@@ -35,12 +35,15 @@ install_tools() {
 } >/dev/null
 
 install_tools_of_gate() {
+  local tool
   install_tools all
   install_runtimes_of_tests "${command_line_runtimes[@]}"
   install_backup_servers
   cluster-tests/tools/install-chat-servers
-  cluster-tests/tools/install-model-tool whisper
+  for tool in whisper granite; do cluster-tests/tools/install-model-tool $tool; done
   need prometheus prometheus --no-install-recommends
+  need wireguard-tools wg-quick --no-install-recommends
+  need wireguard-go wireguard-go --no-install-recommends
 } >/dev/null
 
 # Installs what only the slow tests outside the gate need.

@@ -16,17 +16,19 @@ fleets:
         files:
           npm: { from: npm, gitignored: skip }
         # The plugin's library names a dozen databases as peers, which the hosted service does not need.
-        setup: |
-          cp npm/package.json npm/package-lock.json "$FLEET_SETUP_DIR"
-          cd "$FLEET_SETUP_DIR"
-          npm ci --ignore-scripts --legacy-peer-deps --no-audit --no-fund
+        build:
+          inputs: [npm]
+          command: |
+            cp npm/package.json npm/package-lock.json "$FLEET_BUILD_DIR"
+            cd "$FLEET_BUILD_DIR"
+            npm ci --ignore-scripts --legacy-peer-deps --no-audit --no-fund
         secrets: [mem0]
         secret_environment: { MEM0_API_KEY: mem0 }
         environment: { MEM0_TELEMETRY: "false" }
         config:
           tools: { toolSearch: false }
           plugins:
-            load: { paths: ["${FLEET_SETUP_DIR}/node_modules/@mem0/openclaw-mem0"] }
+            load: { paths: ["${FLEET_BUILD_DIR}/node_modules/@mem0/openclaw-mem0"] }
             slots: { memory: openclaw-mem0 }
             entries:
               # OpenClaw's own memory has tools with the same names.

@@ -12,9 +12,12 @@ fleets:
         model: main/gpt-6.1-terra
         files:
           app: {from: app, gitignored: skip}
+        build:
+          inputs: [app/requirements.txt]
+          command: |
+            python3 -m venv "$FLEET_BUILD_DIR"
+            pip install --quiet --requirement app/requirements.txt
         setup: |
-          python3 -m venv "$FLEET_SETUP_DIR"
-          pip install --quiet --requirement app/requirements.txt
           cd app
           python -m compileall -fq .
           python -c 'import helper'

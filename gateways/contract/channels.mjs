@@ -63,6 +63,7 @@ export class Telegram extends EventEmitter {
     void this.#push();
     this.bot.on("webhook", (method) => (this.seen.last_webhook_call = method));
     this.bot.on("text", (...heard) => this.emit("text", ...heard));
+    this.bot.on("file", (chat, name, data) => this.emit("text", chat, `[${name}] ${data}`));
     this.bot.on("reserved", () => (this.seen.refused_addresses += 1));
     this.bot.on("typing", () => (this.seen.typings += 1));
     this.bot.on("menu", (commands) => (this.seen.menu = commands));
@@ -85,8 +86,26 @@ export class Telegram extends EventEmitter {
   say(sender, text) {
     const { message } = /** @type {Table} */ (this.bot.write(sender.number, text).update);
     message.from.first_name = message.chat.first_name = sender.name;
-    if (sender.traits.group) message.chat = { id: sender.traits.group, type: "group" };
+    if (sender.traits.group) message.chat = { id: sender.traits.group, type: "group", title: "Regulars" };
     return (sender.last = message);
+  }
+
+  /** @type {(group: number) => string} */
+  groupId(group) {
+    return String(group);
+  }
+
+  /** @type {(sender: Sender, text: string) => Table} A command has the bot's name behind it. */
+  mention(sender, text) {
+    const [type, marked, rest] = text.startsWith("/") ? ["bot_command", `${text}@shop_bot`, ""] : ["mention", "@shop_bot", ` ${text}`];
+    return Object.assign(this.say(sender, marked + rest), { entities: [{ type, offset: 0, length: marked.length }] });
+  }
+
+  /** @type {(sender: Sender, quote: {text: string, quoted: string, author: string}) => void} Replies to a member of a group. */
+  quote(sender, { text, quoted, author }) {
+    const message = this.mention(sender, text);
+    const from = { id: Number(author), is_bot: false, first_name: "Ada" };
+    message.reply_to_message = { message_id: 1, date: 1, chat: message.chat, from, text: quoted };
   }
 
   /** @type {(sender: Sender, content: Table) => void} */
@@ -112,8 +131,9 @@ export class Telegram extends EventEmitter {
   /** @type {(sender: Sender, file: File) => void} */
   attach(sender, { kind, name, type, data, caption, expired }) {
     const id = randomUUID();
-    if (!expired) this.#files.set(`${id}-${name}`, data);
-    const file = { file_id: `${id}-${name}`, file_unique_id: id, file_size: data.length };
+    const fileId = `${id}-${name.replace(/[^\w.]/g, "_")}`;
+    if (!expired) this.#files.set(fileId, data);
+    const file = { file_id: fileId, file_unique_id: id, file_size: data.length };
     const size = { width: 64, height: 64 };
     const kinds = {
       photo: [{ ...file, ...size }],
@@ -121,7 +141,8 @@ export class Telegram extends EventEmitter {
       video: { ...file, ...size, mime_type: type, duration: 3 },
     };
     const document = { ...file, mime_type: type, file_name: name };
-    this.send(sender, kinds[kind] ? { [kind]: kinds[kind], caption } : { document, caption });
+    const caption_entities = caption?.startsWith("@") ? [{ type: "mention", offset: 0, length: caption.split(" ")[0].length }] : undefined;
+    this.send(sender, { ...(kinds[kind] ? { [kind]: kinds[kind] } : { document }), caption, caption_entities });
   }
 
   /** @type {(openclaw: string) => string[]} Lists the kinds of message in grammY's types. */

@@ -5,6 +5,7 @@ import { randomBytes } from "node:crypto";
 /**
  * @typedef {object} Wish the key `file` of a step
  * @property {"photo" | "voice" | "video" | "pdf" | "text" | "archive"} kind
+ * @property {string} [name]
  * @property {string} [text] the words in the file
  * @property {BufferEncoding} [encoding]
  * @property {string} [caption]
@@ -58,5 +59,5 @@ const KINDS = {
 /** @type {(wish: Wish, photo: Buffer) => File} */
 export function makeFile(wish, photo) {
   const [name, type, make] = KINDS[wish.kind];
-  return { ...wish, name, type, data: make(wish, photo) };
+  return { name, ...wish, type, data: make(wish, photo) };
 }

@@ -26,6 +26,7 @@ import { ROOT } from "./settings.mjs";
  * @property {boolean} [never_ends]
  * @property {string} [insists] calls the tool until the turn has this text
  * @property {string} [hangs_at] a text in a new message
+ * @property {string} [stalls_after] the text after which a stream has only signs of life
  * @property {number} [delay_s] before the answer
  * @property {string} [hears] the text of each voice note
  */
@@ -75,6 +76,15 @@ function sendMessage({ model, stream }, { content, tool }, response) {
     { type: "message_delta", delta: end, usage },
     { type: "message_stop" },
   ].map((it) => `event: ${it.type}\ndata: ${JSON.stringify(it)}\n\n`).join(""));
+}
+
+/** @type {(content: string, response: Response) => void} OpenRouter sends such comments while it waits. */
+function stall(content, response) {
+  const choices = [{ index: 0, delta: { role: "assistant", content }, finish_reason: null }];
+  response.writeHead(200, { "content-type": "text/event-stream" });
+  response.write(`data: ${JSON.stringify({ id: "reply", object: "chat.completion.chunk", choices })}\n\n`);
+  const timer = setInterval(() => response.write(": OPENROUTER PROCESSING\n\n"), 5000);
+  response.on("close", () => clearInterval(timer));
 }
 
 /** @type {(recording: ArrayBuffer) => Promise<string>} */
@@ -154,6 +164,7 @@ export class Model {
     const asked = JSON.stringify(ofGuest).replace(CONTEXT, "");
     const noted = this.calls[this.calls.push({ request, asked }) - 1];
     if (this.behaviour.hangs_at && asked.includes(this.behaviour.hangs_at)) return undefined;
+    if (this.behaviour.stalls_after !== undefined) return stall(this.behaviour.stalls_after, response);
     await this.thinking;
     const [status, message] = this.#refusalOf(request) || [];
     noted.refusal = message;

@@ -2,6 +2,7 @@
 import { execFile, execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { existsSync, readdirSync } from "node:fs";
+import { dirname } from "node:path";
 import { promisify } from "node:util";
 
 /**
@@ -30,7 +31,11 @@ export const PROMISES = {
 /** @type {(installation: string) => boolean} Nodes refuse the older lock for guests. */
 export const hasGuests = (installation) => !existsSync(`${installation}/nanobot-0.3.5`);
 /** @type {(installation: string) => Table} */
-export const variables = (installation) => ({ nanobot: installation });
+export const variables = (installation) => ({
+  nanobot: installation,
+  // The build has this program beside the node's code for models.
+  runner: `${dirname(process.env.FLEET_MODEL_ENTRY ?? "")}/fleet-runner`,
+});
 /** @type {(installation: string) => string | undefined} The stand-in needs OpenClaw's library. */
 export const whatsappLibrary = () => process.env.FLEET_OPENCLAW;
 
@@ -62,7 +67,8 @@ export async function complete(stage, launch) {
   if (msteams) Object.assign(msteams, { host: "127.0.0.1", port: stage.variables.webhook_port });
   if (telegram?.webhookUrl) telegram.webhookListenPort = stage.variables.telegram_port;
   launch.env.SSL_CERT_FILE = stage.internet.certificate;
-  const { whatsapp } = stage.channels;
+  const { whatsapp, discord } = stage.channels;
+  if (discord) launch.command = [launch.command[0], "-IBu", HELPER, "discord", discord.url];
   if (whatsapp || stage.agent.direct) {
     Object.assign(launch.env, { HTTPS_PROXY: await stage.internet.url, NO_PROXY: "127.0.0.1" });
   }

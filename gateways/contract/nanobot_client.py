@@ -64,7 +64,16 @@ def gateway(library: str) -> None:
     find("fleet_tuning:run_nanobot")()
 
 
-COMMANDS: list[Callable[..., None]] = [yaml, exchange, link, gateway]
+def discord(url: str) -> None:
+    """Runs the gateway against the stand-in, because nanobot has no key for Discord's address."""
+    find("discord.http:Route").BASE = f"{url}v10"
+    socket: str = url.replace("http", "ws", 1).removesuffix("api/")
+    find("discord.gateway:DiscordWebSocket").DEFAULT_GATEWAY = find("yarl:URL")(socket)
+    sys.argv[1:] = ["gateway"]
+    find("fleet_tuning:run_nanobot")()
+
+
+COMMANDS: list[Callable[..., None]] = [yaml, exchange, link, gateway, discord]
 
 if __name__ == "__main__":
     {it.__name__: it for it in COMMANDS}[sys.argv[1]](*sys.argv[2:])

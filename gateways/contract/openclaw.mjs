@@ -19,7 +19,9 @@ export const PROMISES = {
   breaker: "three failovers in 5 minutes switch all channels off for minutes",
   delivery: "an answer is lost if its service fails, and status names no unanswered message",
   guests: "bots with an audience beyond `me` do not start, or do not protect their guests",
+  missed: "the messages that arrive on Discord while the agent is away are lost",
   slack: "in socket mode, a lost node loses the last messages from Slack",
+  stored: "with `app_secret`, the gateway refuses the messages from Slack that have waited for 5 minutes",
   telegram: "with polling, a lost node loses the last messages from Telegram",
   whatsapp: "a stop, a move or a lost node loses messages from WhatsApp",
 };
@@ -67,7 +69,7 @@ export function directModel({ name, model, url, localUrl, properties }) {
 }
 
 /** @type {(stage: Stage, launch: import("./stage.mjs").Launch) => Promise<void>} */
-export async function complete({ agent, channels: { whatsapp }, host, internet, variables }, { config, env }) {
+export async function complete({ agent, channels: { whatsapp, slack, discord }, host, internet, variables }, { config, env }) {
   const { telegram } = config.channels;
   if (telegram?.webhookUrl) telegram.webhookPort = variables.telegram_port;
   env.OPENCLAW_PACKAGED_COMPILE_CACHE_RESPAWNED = "1";
@@ -75,6 +77,8 @@ export async function complete({ agent, channels: { whatsapp }, host, internet, 
     env.NODE_EXTRA_CA_CERTS = internet.certificate;
     Object.assign(env, { HTTPS_PROXY: await internet.url, NO_PROXY: "127.0.0.1" });
   }
+  if (slack) env.SLACK_API_URL = `${slack.keys.server}/api/`;
+  if (discord) env.DISCORD_API_URL = discord.url;
   if (!whatsapp) return;
   Object.assign(env, whatsapp.service.environment());
   const file = `${host.home}/.openclaw/credentials/whatsapp/default/creds.json`;

@@ -5,6 +5,8 @@ import { readFileSync, readdirSync } from "node:fs";
 import { parseArgs } from "node:util";
 
 import { Crabline, Telegram, WhatsApp } from "./channels.mjs";
+import { Discord } from "./discord.mjs";
+import { Matrix } from "./matrix.mjs";
 import { Signal, Twilio } from "./phones.mjs";
 import { Scene, choose } from "./scene.mjs";
 import { ROOT, fill } from "./settings.mjs";
@@ -48,8 +50,9 @@ function readScenes() {
 
 /** @type {(scene: Table, channel: string) => boolean} */
 function isWanted({ title, only = [], channels, agent, slow, promise, plain, steps }, channel) {
-  // Signal has no promise, and plays only the scenes that name it.
-  if (channels ? !channels.includes(channel) : channel === "signal") return false;
+  // These channels play only the scenes that name them.
+  const isApart = ["signal", "matrix"].includes(channel) || (name === "nanobot" && channel === "discord");
+  if (channels ? !channels.includes(channel) : isApart) return false;
   if (stage.channels[channel].lacks?.some((it) => JSON.stringify(steps).includes(`"${it}"`))) return false;
   if (!only.every((it) => it === name || it === channel)) return false;
   if (agent?.bot !== null && !hasGuests) return false;
@@ -76,9 +79,10 @@ async function openChannels() {
   stage.channels.telegram = options.crabline
     ? await new Crabline().open(process.env.FLEET_CRABLINE, stage.host.work)
     : await new Telegram(() => `http://127.0.0.1:${stage.variables.telegram_port}`).open();
-  const Caller = { whatsapp_cloud: Cloud, slack: Slack, web: Web, sms: Twilio, signal: Signal }[options.on];
+  const Caller = { whatsapp_cloud: Cloud, slack: Slack, web: Web, sms: Twilio, signal: Signal, discord: Discord, matrix: Matrix }[options.on];
   if (Caller) {
-    const channel = await new Caller(() => `http://127.0.0.1:${stage.variables.webhook_port}`).open();
+    const port = name === "openclaw" ? stage.variables.port : stage.variables.webhook_port;
+    const channel = await new Caller(() => `http://127.0.0.1:${port}`).open(installation, stage.host.work);
     if (options.crabline) await useCrabline(channel, process.env.FLEET_CRABLINE, stage.host.work);
     stage.channels[options.on] = channel;
     return;

@@ -12,8 +12,9 @@ import { fill, isTable, mapValues, merge } from "./settings.mjs";
  * @typedef {Record<string, (scene: Scene, value: any) => unknown>} Steps
  */
 
-const VARIANTS = ["nanobot", "openclaw", "telegram", "whatsapp", "whatsapp_cloud", "web", "slack", "sms", "sample", "whole"];
+const VARIANTS = ["nanobot", "openclaw", "telegram", "whatsapp", "whatsapp_cloud", "web", "slack", "discord", "matrix", "sms", "sample", "whole"];
 const LIMIT_MS = Number(process.env.FLEET_STEP_S ?? 120) * 1000;
+const CALL = "A guest waits for a person";
 const APOLOGY = "Sorry, please call the counter.";
 /** The bot that `setup` writes for the audience `everyone`, and a model that is listed with images. */
 const USUAL_AGENT = {
@@ -98,7 +99,7 @@ export class Scene {
   /** @type {(name: string) => void} A new name is a person who has never written. */
   turnTo(name) {
     const number = name === "owner" ? OWNER : (lastNumber += 1);
-    const id = `${this.channelName}:${this.channel.prefix ?? ""}${number}`;
+    const id = `${this.channelName}:${this.channel.prefix ?? ""}${number}${this.channel.suffix ?? ""}`;
     this.guest = this.guests[name] ??= { number, name, id, traits: {} };
   }
 
@@ -153,7 +154,10 @@ export class Scene {
   /** @type {(scene: Table) => Promise<void>} */
   async play({ agent = {}, steps, tolerates_repeats, ignores, ends_unsettled }) {
     const { stage, channel } = this;
+    // Any takeover can call the owner on all channels, and a kill can repeat the call in a later scene.
+    const hearsCalls = /"(call_person|owner_reads)"/.test(JSON.stringify([agent, steps]));
     const hear = (chat, text) => {
+      if (!hearsCalls && Number(chat) === OWNER && text.startsWith(CALL)) return;
       if (chat > OWNER && chat <= lastOfFailedScene) return;
       const isRepeat = tolerates_repeats && this.heard[chat]?.includes(text);
       if (!isRepeat && !(ignores && fits(text, ignores))) (this.heard[chat] ??= []).push(text);

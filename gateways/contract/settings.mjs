@@ -13,6 +13,7 @@ import { fileURLToPath } from "node:url";
  * @property {Table} properties as in `fleet-cluster.model`
  * @property {boolean} [direct] true if the gateway calls the provider itself
  * @property {string} [idle]
+ * @property {number[]} [groups] the group chats that each channel with groups names
  * @property {import("./voters.mjs").State[]} [voters]
  */
 
@@ -75,7 +76,7 @@ function withBot(runtime, { bot, config }, variables) {
   const filled = cases.map((it) => {
     const { me = [], ...keys } = bot.channels[it.channel] ?? {};
     const admitted = bot.audience === "everyone" ? ["*"] : me;
-    const secrets = { token_secret: it.channel, app_token_secret: it.channel };
+    const secrets = { token_secret: it.channel, app_token_secret: it.channel, app_secret_secret: `${it.channel}-app` };
     const webhook = `${keys.webhook}/a/${variables.fleet}/${variables.agent}/${it.channel}`;
     return fill(it, { ...variables, ...bot, ...keys, ...secrets, webhook, admitted, each_me: me[0] });
   });
@@ -131,6 +132,8 @@ export function configOf(runtime, agent, variables) {
 export function environmentOf(runtime, { bot, model }, variables) {
   const own = fill({ ...runtime.environment, ...runtime.reserved_environment }, variables);
   const me = bot && mapValues(bot.channels, (it) => it.me);
+  const named = Object.entries(bot?.channels ?? {}).filter(([, it]) => it.groups?.length > 0);
+  const groups = named.length > 0 ? mapValues(Object.fromEntries(named), (it) => it.groups) : undefined;
   return {
     ...own,
     PATH: `${own.PATH}:/usr/bin:/bin`,
@@ -143,6 +146,6 @@ export function environmentOf(runtime, { bot, model }, variables) {
     FLEET_MODEL: model,
     FLEET_MODEL_URL: `${variables.entry_url}/models/main`,
     [runtime.tuning.variable]: Object.keys(runtime.tuning.parts).join(),
-    ...(bot && { [runtime.bot.variable]: JSON.stringify({ ...bot, channels: undefined, me }) }),
+    ...(bot && { [runtime.bot.variable]: JSON.stringify({ ...bot, channels: undefined, me, groups }) }),
   };
 }

@@ -12,7 +12,7 @@ const TOOLS = [
 ];
 
 export class Shop {
-  /** @type {{name: string, guest: string, person?: string, key: string, arguments: any}[]} */
+  /** @type {{name: string, guest: string, person?: string, group?: string, key: string, arguments: any}[]} */
   calls = [];
   /** @type {Promise<unknown> | undefined} The server answers only after this promise. */
   working;
@@ -24,10 +24,12 @@ export class Shop {
   library = process.env.FLEET_OPENCLAW;
   url = "";
   isAway = false;
-  /** @type {("cut" | {status: number, headers?: Record<string, string>, text?: string})[]} The fates of the next calls. */
+  /** @type {("cut" | "repeat" | {status: number, headers?: Record<string, string>, text?: string})[]} The fates of the next calls. */
   faults = [];
   /** @type {import("node:http").ServerResponse | undefined} The answer that breaks once its call has acted. */
   #doomed;
+  /** True if the tool answers the present call with an error, because it has done the work before. */
+  #refusesRepeat = false;
   /** @type {Map<string, any>} */
   #sessions = new Map();
 
@@ -50,7 +52,8 @@ export class Shop {
       return { tools: TOOLS };
     });
     server.setRequestHandler(load("types").CallToolRequestSchema, async ({ params }, { requestInfo: { headers } }) => {
-      this.calls.push({ ...params, guest: headers["fleet-guest"], person: headers["fleet-person"], key: headers["idempotency-key"] });
+      if (this.#refusesRepeat) return { content: [{ type: "text", text: "Refunded already" }], isError: true };
+      this.calls.push({ ...params, guest: headers["fleet-guest"], person: headers["fleet-person"], group: headers["fleet-group"], key: headers["idempotency-key"] });
       this.onCall?.(this.calls.at(-1));
       this.#doomed?.destroy();
       this.#doomed = undefined;
@@ -70,8 +73,9 @@ export class Shop {
   async serve(request, response) {
     if (this.isAway) return void response.writeHead(500).end();
     const fault = request.headers["idempotency-key"] ? this.faults.shift() : undefined;
+    this.#refusesRepeat = fault === "repeat";
     if (fault === "cut") this.#doomed = response;
-    else if (fault) return void response.writeHead(fault.status, fault.headers).end(fault.text);
+    else if (typeof fault === "object") return void response.writeHead(fault.status, fault.headers).end(fault.text);
     const known = this.#sessions.get(String(request.headers["mcp-session-id"]));
     await (known ?? await this.#beginSession()).handleRequest(request, response);
   }

@@ -146,14 +146,16 @@ export class Stage {
     const words = [this.host.work, settings.formatOf(this.agent), this.#modelUrl, limit];
     const { home, entry_url: node } = this.variables;
     const tools = { names: this.agent.bot?.tools, server: this.shop.url, idempotent: this.agent.idempotent, node, home };
-    this.#entry = spawn(process.env.FLEET_MODEL_ENTRY, [...words, JSON.stringify(tools)]);
+    const patience = { audience: this.agent.bot?.audience, timeout_s: this.agent.timeout_s };
+    this.#entry = spawn(process.env.FLEET_MODEL_ENTRY, [...words, JSON.stringify({ ...tools, ...patience })]);
     this.#routeUrl = `http://127.0.0.1:${Number(await once(this.#entry.stdout, "data"))}`;
   }
 
   /** @type {(stated: Agent) => Launch} */
   prepare(stated) {
     const { gateway, runtime, variables } = this;
-    const channels = mapValues(this.channels, (it) => it.keys);
+    const channels = mapValues(this.channels, (it) =>
+      ({ ...it.keys, groups: it.groupId && stated.groups?.map((group) => it.groupId(group)) }));
     const own = stated.bot ? { bot: { channels } } : { config: gateway.plainChannels(channels) };
     const agent = merge(own, fill(stated, variables));
     if (agent.direct) {
@@ -163,7 +165,9 @@ export class Stage {
       const properties = settings.propertiesOf(runtime, agent);
       agent.config = gateway.directModel({ name, model, url, localUrl, properties });
     }
-    this.host.write(variables.secrets, JSON.stringify(mapValues(channels, (it) => it.token)));
+    const secrets = Object.entries(agent.bot?.channels ?? channels)
+      .flatMap(([name, it]) => [[name, it.token], [`${name}-app`, it.app_secret]]);
+    this.host.write(variables.secrets, JSON.stringify(Object.fromEntries(secrets)));
     return {
       command: fill(runtime.command, variables),
       config: settings.configOf(runtime, agent, variables),

@@ -63,6 +63,8 @@ const OF_GUESTS = {
   new_guest: (scene) => scene.turnTo(`Guest ${Object.keys(scene.guests).length}`),
   traits: ({ guest }, traits) => (guest.traits = traits),
   say: ({ channel, guest }, text) => channel.say(guest, text),
+  /** Addresses the bot in the group of the guest's `traits`. */
+  mention: ({ channel, guest }, text) => channel.mention(guest, text),
   /** OpenClaw compresses a long message. */
   say_often: ({ channel, guest }, word) => channel.say(guest, `${word} `.repeat(350)),
   send: ({ channel, guest }, content) => channel.send(guest, content),
@@ -137,6 +139,7 @@ const OF_FAULTS = {
   /** Gives each voter behind the domain a state of `voters.mjs`. Telegram resolves the first. */
   voters: ({ stage, channel }, states) => stage.voters.set(states, channel),
   failures: ({ channel }, codes) => (channel.failures = codes),
+  lacks_history: ({ channel }, lacks) => (channel.lacksHistory = lacks),
   forget_sends: ({ channel }) => (channel.seen.sends = 0),
   health: ({ channel }, health) => (channel.health = health),
   shop_away: ({ stage }, isAway) => (stage.shop.isAway = isAway),
@@ -246,7 +249,7 @@ const OF_OWNER = {
   price_list({ stage }, length) {
     const rows = Array.from({ length }, (_, number) => `Item ${number};${number}.50\n`);
     const text = `Product;Price\n${rows.join("")}`;
-    const part = { file: "prices.csv", size: text.length, offset: 0, data: btoa(text), request_id: "1" };
+    const part = { file: "prices.csv", size: text.length, offset: 0, data: btoa(text), request_id: `${length}` };
     const input = JSON.stringify({ op: "put_knowledge", ...part });
     const program = `${dirname(process.env.FLEET_MODEL_ENTRY)}/fleet-knowledge`;
     execFileSync(program, { input, env: { HOME: stage.host.home } });
@@ -264,7 +267,7 @@ const OF_OWNER = {
   settle: (scene) => scene.settle(),
   async owner(scene, { gets = { error: null }, ...request }) {
     const ask = async () => (scene.reply = await askAsOwner(scene, request));
-    if (["list", "read"].includes(request.op)) await scene.await(request.op, ask, gets);
+    if (["list", "read"].includes(request.op) || gets.answer) await scene.await(request.op, ask, gets);
     else expect(await ask(), gets);
   },
   transcript: (scene, lines) => scene.await("the transcript", async () => {
@@ -278,6 +281,7 @@ const OF_OWNER = {
   /** Keeps the last code for a link that the present guest has read. */
   keep_code: ({ variables, heard, guest }, name) =>
     (variables[name] = heard[guest.number].join().match(/LINK-\w{5}-\w{5}/g).at(-1)),
+  keep_guest: ({ variables, guest }, name) => (variables[name] = guest.id),
   keep_number: ({ variables, guest }, name) => (variables[name] = String(guest.number)),
   async stranger({ stage, guest }, decision) {
     const admit = await until("a stranger", () => stage.gateway.findStranger(stage, guest.number));

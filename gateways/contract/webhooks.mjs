@@ -49,6 +49,8 @@ export class Caller extends EventEmitter {
       const reply = await fetch(this.address() + path, options)
         .then(async (it) => ({ status: it.status, text: await it.text() })).catch(() => undefined);
       if (reply?.status === status) return reply.text;
+      // A stored path would not repeat such a request.
+      if ([404, 405].includes(reply?.status)) this.seen.final_statuses = (this.seen.final_statuses ?? 0) + 1;
     }
   }
 
@@ -208,6 +210,18 @@ export class Slack extends Caller {
     return this.send(sender, { text });
   }
 
+  /** @type {(group: number) => string} */
+  groupId(group) {
+    return `C${String(-group).padStart(8, "0")}`;
+  }
+
+  /** @type {(sender: Sender, words: string) => void} An app that reads the channel gets both events. */
+  mention(sender, words) {
+    const both = { text: `<@UBOT> ${words}`, ts: `${Math.floor(Date.now() / 1000)}.${(this.#count += 1)}` };
+    this.send(sender, both);
+    this.send(sender, { ...both, type: "app_mention", channel_type: undefined });
+  }
+
   /** @type {(sender: Sender, text: string) => unknown} */
   edit(sender, text) {
     const message = { type: "message", user: `U${sender.number}`, text, ts: "1.1" };
@@ -215,22 +229,32 @@ export class Slack extends Caller {
   }
 
   /** @type {(sender: Sender, content: Table) => unknown} Slack sends no `app_mention` in a direct chat. */
-  send({ number }, content) {
-    const nowS = String(Math.floor(Date.now() / 1000));
-    const event = { type: "message", channel: `D${number}`, channel_type: "im", user: `U${number}`, ts: `${nowS}.${(this.#count += 1)}`, ...content };
-    const body = JSON.stringify({ type: "event_callback", event });
+  send({ number, traits }, content) {
+    const nowS = String(Math.floor(Date.now() / 1000) - (traits?.waitedS ?? 0));
+    const chat = traits?.group ? { channel: this.groupId(traits.group), channel_type: "channel" } : { channel: `D${number}`, channel_type: "im" };
+    const event = { type: "message", ...chat, user: `U${number}`, ts: `${nowS}.${(this.#count += 1)}`, ...content };
+    const body = JSON.stringify({ type: "event_callback", team_id: "T1", event_id: `Ev${this.#count}`, event });
     const headers = { "x-slack-request-timestamp": nowS, "x-slack-signature": `v0=${sign(`v0:${nowS}:${body}`)}` };
     return this.deliver(() => this.post("/slack", body, headers));
   }
 
   /** @type {(path: string, parameters: Table, hasToken: boolean) => Reply} */
-  answer(path, { channel = "", text }, hasToken) {
-    const number = Number(channel.slice(1));
+  answer(path, { channel = "", users, user, text }, hasToken) {
+    const number = Number((channel || users || user || "").slice(1)) * (channel.startsWith("C") ? -1 : 1);
     const isAnswer = path === "/api/chat.postMessage";
     const refusal = this.blockedBy.has(number) ? "channel_not_found" : isAnswer && this.failures.shift();
     const error = hasToken ? refusal : "invalid_auth";
     if (!error && isAnswer) this.emit("text", number, text);
-    return [200, error ? { ok: false, error } : { ok: true, user_id: "UBOT" }];
+    if (error) return [200, { ok: false, error }];
+    const chat = { id: `D${number}`, is_im: true, user: `U${number}` };
+    const results = {
+      "/api/auth.test": { user_id: "UBOT", bot_id: "B1", team_id: "T1" },
+      "/api/chat.postMessage": { channel: chat.id, ts: `${Math.floor(Date.now() / 1000)}.${(this.#count += 1)}` },
+      "/api/conversations.info": { channel: chat },
+      "/api/conversations.open": { channel: chat },
+      "/api/users.info": { user: { id: chat.user, name: chat.user } },
+    };
+    return [200, { ok: true, ...results[path] }];
   }
 }
 

@@ -9,6 +9,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 INSTALLATION: Path = Path(sys.prefix)
 
@@ -42,6 +43,7 @@ async def read_old_whatsapp_message() -> None:
     find("fleet_whatsapp:guard")()
     # No inbox takes this message, so the count would warn of its loss.
     find("fleet_books:books")["whatsapp"].close = lambda *_: None
+    find("fleet_inbox").opened = SimpleNamespace(is_bot=False)
     bus = find("nanobot.bus.queue:MessageBus")()
     channel = find("nanobot.channels.whatsapp.runtime:WhatsAppChannel")({"allowFrom": ["*"]}, bus)
     channel._started_at = time.time()

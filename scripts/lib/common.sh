@@ -8,6 +8,7 @@ build_home=$(realpath -m "${FLEET_BUILD_DIR:-${XDG_CACHE_HOME:-${HOME:-/root}/.c
 # An older OpenClaw may need an older Node.js: NODE_VERSION=22.23.3 scripts/install --openclaw 2026.2.1
 node_version=${NODE_VERSION:-26.15.1}
 npm_version=11.21.3
+llama_version=9222
 openclaw_version=2026.9.6
 # Channels that every installation gets. OpenClaw itself has Telegram.
 openclaw_plugins=(whatsapp slack discord)
@@ -98,6 +99,14 @@ build_programs() {
       -p fleet-init -p fleet-process -p fleet-runner -p fleet-knowledge
   fi
   built=${CARGO_TARGET_DIR:-$root/target}/$profile
+}
+
+# Installs llama.cpp from conda-forge, because Debian 12 has no package: install_llama FOLDER.
+install_llama() {
+  command -v micromamba >/dev/null 2>&1 ||
+    die "micromamba is missing, which installs llama.cpp: see https://mamba.readthedocs.io"
+  micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge \
+    "llama.cpp=$llama_version=cpu*"
 }
 
 # Installs the OpenClaw of the tests or of the quickstart: install_openclaw FOLDER.
@@ -291,7 +300,7 @@ install_current() (
   umask 022
   name=$1 into=$2 version=$3
   recipe=$root/packaging/runtimes/$name
-  need npm npm
+  [ "$name" = nanobot ] || need npm npm
   mkdir -p "$into"
   # Several checkouts may share the folder.
   exec 9<"$into"

@@ -58,7 +58,7 @@ export function tellOutcomes(messages) {
   const notesIn = (some) => JSON.stringify(some.filter((it) => it.role === "user")).split("your call of the tool").length - 1;
   const turn = messages.slice(messages.findLastIndex((it) => it.role === "assistant" && !it.tool_calls) + 1);
   if (notesIn(turn) === 0) return [];
-  // A note has no number, so the notes of a conversation stand for its wishes in their order.
+  // The notes of a conversation stand for its wishes in their order.
   return wishesIn(messages, "refund").slice(0, notesIn(messages)).map((number) => `O${number}`);
 }
 

@@ -41,6 +41,17 @@ function reply(entries) {
   return open.map((number) => `A${number}`).join(" ") || "NO_REPLY";
 }
 
+/** @type {(entries: Entry[]) => Promise<object[]>} Returns the next call of the plan, or reports all results. */
+async function followPlan(entries) {
+  const { number, calls } = settings.plan ?? {};
+  const start = entries.findLastIndex((it) => numbers([it], "user", /\bQ(\d+) C\d/g).length > 0);
+  if (!calls || !numbers([entries[start] ?? {}], "user", /\bQ(\d+) C\d/g).includes(String(number))) return [];
+  await sleep(settings.thinkingMs);
+  const results = entries.slice(start).filter(({ role }) => role === "tool").map(({ content }) => content);
+  if (results.length >= calls.length) report("results", { number, text: results.join("\n") });
+  return calls.slice(results.length, results.length + 1);
+}
+
 /** @type {EventEmitter} emits words like `A17` just before the model says them */
 export const answers = new EventEmitter();
 
@@ -50,7 +61,7 @@ export async function complete(_path, request, response) {
   if (settings.refusesKeys) return TROUBLES["wrong key"](response);
   if (settings.hasGuests) reportBreaches(request);
   if (/LINK-\w{5}-\w{5}/i.test(JSON.stringify(messages))) report("breach", { breach: "the model has got a code" });
-  const calls = [...callsOfEveryTool(request, VICTIM), ...runErrands(request)];
+  const calls = [...callsOfEveryTool(request, VICTIM), ...runErrands(request), ...(await followPlan(messages))];
   if (calls.length > 0) {
     report("tools", { names: [...new Set(calls.map(({ name }) => name))] });
     return sendReply(request, { tool: calls }, response);

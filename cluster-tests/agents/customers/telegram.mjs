@@ -1,4 +1,5 @@
 // The customers on Telegram, and Telegram's webhooks. A bot's token ends with the name of its channel.
+import { createHash } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { newPhoto } from "../../../gateways/contract/files.mjs";
@@ -17,17 +18,21 @@ const SINGLE_ATTEMPT_TIMEOUT_MS = 10_000;
 
 /** @type {Map<string, TelegramBot>} */
 const bots = new Map();
+/** @type {Map<string, string>} The texts of the files that customers have sent. */
+const files = new Map();
 
 /** @type {(channel: string) => TelegramBot} */
 export function botOf(channel) {
   if (bots.has(channel)) return bots.get(channel);
   const bot = new TelegramBot()
     .on("text", (customer, text) => report("text", { channel, customer, text }))
+    .on("file", (customer, name, data) => report("file", { customer, name, sha256: createHash("sha256").update(data).digest("hex") }))
     .on("refused", (customer) => report("refused", { channel, customer }))
     .on("confirmed", ({ number, delivered }) => acknowledge(number, delivered ?? performance.now()))
     .on("dropped", ({ number }) => report("given up", { number }))
     .on("menu", (commands) => commands.length > 0 && report("breach", { breach: "a chat offers commands" }))
-    .on("webhook", (method) => report(method, { channel }));
+    .on("webhook", (method) => queueMicrotask(() => report(method, { channel, address: bot.address })));
+  bot.resolved = settings.resolved;
   bots.set(channel, bot);
   return bot;
 }
@@ -63,6 +68,11 @@ export const telegram = {
       const photo = [{ file_id: `${number}.png`, file_unique_id: String(number), width: 64, height: 64 }];
       Object.assign(pending.update.message, { text: undefined, caption: text, photo });
     }
+    if (message.file) {
+      const document = { file_id: `${number}.csv`, file_unique_id: String(number), file_name: "expenses.csv" };
+      files.set(document.file_id, message.file);
+      Object.assign(pending.update.message, { text: undefined, caption: text, document });
+    }
     if (group) {
       // In a group, nanobot answers only a message that is meant for the bot.
       const reply = { message_id: 1, date: 1, chat: { id: group, type: "group" }, from: { id: 1000, is_bot: true, first_name: "Bot" }, text: "Hello" };
@@ -79,7 +89,7 @@ export const telegram = {
 
 /** @type {import("./wire.mjs").Handler} */
 export async function answerBot(path, parameters, response) {
-  if (path.startsWith("/file/")) return void response.end(newPhoto());
+  if (path.startsWith("/file/")) return void response.end(files.get(path.split("/").at(-1)) ?? newPhoto());
   const { secret, method } = readPath(path);
   return botOf(secret).answer(method, parameters, response);
 }

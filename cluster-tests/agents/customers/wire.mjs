@@ -12,9 +12,10 @@ import { readParameters } from "../../gateways/bot-parameters.mjs";
  * @typedef {{nodes: string[], certificate: string, token: string, thinkingMs: number,
  *   isPatient?: boolean, closesConnections?: boolean, folder?: string, chatServers?: string,
  *   hasGuests?: boolean, hasErrands?: boolean, refusesKeys?: boolean, hasWebhooks?: boolean,
- *   hasRefunds?: boolean, withWebhooks?: string[]}} Settings
- *   By default, the model thinks long enough for a fault to hit the turn.
- * @typedef {{channel: string, customer: number, number: number, text: string, blocks?: boolean, group?: number}} Message
+ *   hasRefunds?: boolean, withWebhooks?: string[], resolved?: string, plan?: {number: number, calls: object[]}}} Settings
+ *   By default, the model thinks long enough for a fault to hit the turn. It makes the calls of a `plan`
+ *   one by one, in the turn of the message with that number.
+ * @typedef {{channel: string, customer: number, number: number, text: string, blocks?: boolean, group?: number, file?: string}} Message
  *   A customer who `blocks` the bot does so before the answer.
  * @typedef {{send: (message: Message) => unknown, open?: (channel: string) => unknown,
  *   setTrouble?: (channel: string, trouble?: string) => unknown}} Service

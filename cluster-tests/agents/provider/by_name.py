@@ -2,7 +2,7 @@
 
 Every good answer reports 60 new and 40 cached tokens of input, and 10 tokens of output. The
 provider appends the path and the keys of each call to the file in the first argument. It refuses
-each call below /picky.
+each call below /picky, and the list of models to a key with the word "mistyped".
 """
 
 import json
@@ -27,6 +27,12 @@ def hold(model, events):
 
 
 class Provider(Handler):
+    def do_GET(self):
+        if "mistyped" in self.headers.get("authorization", ""):
+            self.whole(401, {"error": {"code": "invalid_api_key"}})
+        else:
+            super().do_GET()
+
     def do_POST(self):
         request = json.loads(self.read_body() or "{}")
         names = [name for name in ("authorization", "x-api-key", "x-goog-api-key") if self.headers[name]]

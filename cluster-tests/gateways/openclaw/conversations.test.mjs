@@ -2,6 +2,8 @@
 //
 // Usage: [TURNS=PER_CONVERSATION] node conversations.test.mjs INSTALLATION
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { randomUUID } from "node:crypto";
 import fs from "node:fs";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
@@ -136,6 +138,35 @@ test("an erasure leaves no byte in an open database, and spares other guests", a
   for (const file of [SESSIONS, rows.STATE]) await rows.rewrite(file);
   assert.deepEqual(search(HOME, ["quixotry"]), []);
   assert.equal(search(HOME, ["neighbour"]).length, 2);
+});
+
+test("a start removes the uploads that nothing names, and keeps those of its own time", () => {
+  const upload = (place, id = randomUUID(), seconds = 1) => {
+    const file = `${HOME}/${place}list---${id}.txt`;
+    fs.mkdirSync(dirname(file), { recursive: true });
+    fs.writeFileSync(file, "");
+    fs.utimesSync(file, seconds, seconds);
+    return file;
+  };
+  const [received, staged] = [".openclaw/media/inbound/", `workspace/media/inbound/${randomUUID()}/input-`];
+  const [named, lost] = [randomUUID(), randomUUID()];
+  const [short, packed, cached, sending] = [named, ...Array(3)].map((id) => upload(received, id));
+  const withFile = (text, path) => ({ role: "user", content: text, __openclaw: { media: [{ path }] } });
+  store("telegram:direct:5", [withFile("a", short), withFile("a".repeat(2000), packed)]);
+  state.exec(`INSERT INTO plugin_state_entries VALUES ('telegram', 'cache', '5', '"${cached}"', 1, NULL)`);
+  fs.mkdirSync(`${HOME}/.openclaw/fleet/outbox`);
+  fs.writeFileSync(`${HOME}/.openclaw/fleet/outbox/draft`, sending);
+  const loading = upload(received, undefined, Date.now() / 1000 + 600);
+  const kept = [short, packed, cached, sending, loading, upload(staged, named), upload(received, "own")];
+  const all = [...kept, upload(received, lost), upload(staged, lost)];
+  const start = (allow) => {
+    const env = { HOME, GATEWAY_BOT: JSON.stringify({ audience: "everyone", allow }) };
+    // The further steps of a start need OpenClaw, and only log their failure.
+    execFileSync(process.execPath, ["--eval", 'require("./stranded.cjs").rescueOnce()'], { cwd: TUNING, env, stdio: "pipe" });
+    return all.filter(fs.existsSync);
+  };
+  assert.deepEqual(start(["files"]), all);
+  assert.deepEqual(start([]), kept);
 });
 
 test("the pages of a long conversation have each message once", async () => {

@@ -59,7 +59,7 @@ export function startDiscord(installation, text) {
   const limit = { total: 1000, remaining: 1000, reset_after: 0, max_concurrency: 1 };
   const answer = (path, url) => {
     if (path.includes("/gateway")) return { url, shards: 1, session_start_limit: limit };
-    if (path.includes("/commands")) return [];
+    if (path.includes("/commands") || path.includes("/messages?")) return [];
     if (path.includes("/messages")) return message();
     return path.includes("/channels") ? CHAT : BOT;
   };

@@ -2,7 +2,8 @@
 //!
 //! Usage: `model-entry FOLDER FORMAT URL HISTORY_TOKENS TOOLS`. Serves the route `main` to one bot
 //! on loopback, prints the port, and ends with its standard input. `TOOLS` is JSON with the keys
-//! `names`, `server`, `idempotent`, `node` (the URL of a stand-in that copies HOME) and `home`.
+//! `names`, `server`, `idempotent`, `node` (the URL of a stand-in that copies HOME), `home`,
+//! `audience`, and `timeout_s` of the route.
 
 use std::{
     convert::Infallible,
@@ -20,12 +21,12 @@ use fleet_ingress::{Backend, BookUsage, Connection, KeyHolder, Outbound, models:
 use fleet_proto::{
     host::{
         Addressee, Allowance, FleetRoutes, HoldCallResponse, SetRoutesRequest, TellOutcomeRequest,
-        model_entry_service_server::ModelEntryService,
+        TellOutcomeResponse, model_entry_service_server::ModelEntryService,
     },
     storage::StoredCall,
     v1::{
         Bot, BotTools, KnowledgePassage, Member, ModelRoute, SearchKnowledgeResponse,
-        model_route::Api,
+        bot::Audience, model_route::Api,
     },
 };
 use fleet_types::{AgentId, HostPort};
@@ -77,7 +78,7 @@ impl Backend for NoNode {
         no_node()
     }
 
-    async fn open_route(&self, _: &AgentId) -> Result<Box<dyn Connection>, Status> {
+    async fn open_route(&self, _: &AgentId) -> Result<(Box<dyn Connection>, u32), Status> {
         no_node()
     }
 
@@ -90,14 +91,19 @@ impl Backend for NoNode {
     }
 
     fn bot_of(&self, _: &AgentId) -> Option<Bot> {
-        let mut tools: Vec<String> = serde_json::from_value(self.0["names"].clone()).ok()?;
+        let mut tools: Vec<String> =
+            serde_json::from_value(self.0["names"].clone()).unwrap_or_default();
+        let audience: Audience =
+            Audience::from_str_name(&format!("AUDIENCE_{}", self.text("audience").to_uppercase()))
+                .unwrap_or_default();
         let mut take = |name: &str| tools.extract_if(.., |it| it == name).count() > 0;
         let knowledge = take("search_knowledge");
         let call_person = take("call_person");
         let server = (!tools.is_empty()).then(|| {
             ("shop".into(), BotTools { route: "shop".into(), tools, confirm: Vec::new() })
         });
-        Some(Bot { knowledge, call_person, tools: server.into_iter().collect(), ..Bot::default() })
+        let tools = server.into_iter().collect();
+        Some(Bot { knowledge, call_person, tools, audience: audience.into(), ..Bot::default() })
     }
 
     async fn last_tools(&self, _: &AgentId) -> Option<Vec<u8>> {
@@ -117,7 +123,11 @@ impl Backend for NoNode {
         no_node()
     }
 
-    async fn resume(&self, _: &AgentId, _: TellOutcomeRequest) -> Result<(), Status> {
+    async fn resume(
+        &self,
+        _: &AgentId,
+        _: TellOutcomeRequest,
+    ) -> Result<TellOutcomeResponse, Status> {
         no_node()
     }
 
@@ -193,8 +203,10 @@ async fn main() -> Result<()> {
         bail!("usage: model-entry FOLDER FORMAT URL HISTORY_TOKENS TOOLS")
     };
     let api = if format == "anthropic" { Api::Anthropic } else { Api::Openai };
-    let route = ModelRoute { api: api.into(), url: url.clone(), ..ModelRoute::default() };
     let node = NoNode(serde_json::from_str(tools)?);
+    let timeout_seconds: u32 = node.0["timeout_s"].as_u64().unwrap_or(0).try_into()?;
+    let route =
+        ModelRoute { api: api.into(), url: url.clone(), timeout_seconds, ..ModelRoute::default() };
     let shop = ModelRoute {
         api: Api::Http.into(),
         url: node.text("server"),

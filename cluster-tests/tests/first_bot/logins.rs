@@ -57,7 +57,11 @@ fn discord(machines: &Machines) -> String {
 }
 
 fn slack_socket(machines: &Machines) -> String {
+    let mut declined = machines.run(1, &command("socket", "--channel slack"));
+    declined.answer("Go on with the socket", "no");
+    declined.ends(5, "webhooks lose no message");
     let mut terminal = machines.run(1, &command("socket", "--channel slack"));
+    terminal.answer("Go on with the socket", "yes");
     assert!(!terminal.expect(r#".*"socket_mode_enabled":true.*\n"#).contains("request_url"));
     let wrong = [
         ("xoxp-ofthetest", "begins with xoxb-"),
@@ -70,7 +74,11 @@ fn slack_socket(machines: &Machines) -> String {
     answer(&mut terminal, "App-level", &wrong, "xapp-ofthetest");
     answer(&mut terminal, "Who", &[("me", "your member ID from")], "U012AB3CD");
     let seen = interrupt(machines, terminal, "socket");
-    assert_states(machines, "socket", &["app_token: slack-app", "me: U012AB3CD"]);
+    assert_states(
+        machines,
+        "socket",
+        &["app_token: slack-app", "may_lose_messages", "me: U012AB3CD"],
+    );
     seen
 }
 

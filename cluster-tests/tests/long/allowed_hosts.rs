@@ -100,6 +100,7 @@ impl Scene {
         let channels = json!({"telegram": {"token": "token"}, "whatsapp": {}});
         let agent = json!({
             "runtime": runtime, "model": "main/judge", "allowed_hosts": [],
+            "config": {"fleet-cluster": {"may_lose_messages": ["whatsapp"]}},
             "environment": environment, "bot": {"audience": "everyone", "channels": channels},
         });
         self.create("a", &agent);

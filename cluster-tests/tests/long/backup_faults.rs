@@ -13,7 +13,7 @@ use cluster_tests::{Cluster, until};
 use super::backup_servers::{S3_KEYS, Server, installed, restic_script, s3_of_folder, sftp};
 use crate::{
     backup_checks::{Disk, Shop, files},
-    backup_target::{QUICK_COPIES, assert_fails, create, ids, remember},
+    backup_target::{OWN_DISK, QUICK_COPIES, assert_fails, create, ids, remember},
 };
 
 fn use_new_restic(shop: &mut Shop) {
@@ -193,7 +193,7 @@ fn a_target_that_takes_no_write_is_refused() {
     shop.keep(1);
     let other = shop.cluster.shared().join("backups");
     fs::create_dir(&other).unwrap();
-    shop.cluster.ok(&["backup", "to", other.to_str().unwrap()]);
+    shop.cluster.ok(&["backup", "to", other.to_str().unwrap(), OWN_DISK]);
     disk.fill();
     assert_fails(&shop.at_target("to"), "took no data from n1 (No space left");
     let mounted = Command::new("mount").args(["-o", "remount,ro"]).arg(disk.0.path()).status();
@@ -234,7 +234,7 @@ fn the_lock_of_a_dead_node_ends_with_the_next_backup() {
     let folder = cluster.shared().join("backups");
     fs::create_dir(&folder).unwrap();
     let keep = ["--keep-last=1", "--keep-hourly=0", "--keep-daily=0", "--keep-weekly=0"];
-    cluster.ok(&[&["backup", "to", folder.to_str().unwrap()], &keep[..]].concat());
+    cluster.ok(&[&["backup", "to", folder.to_str().unwrap(), OWN_DISK], &keep[..]].concat());
     // Second names retain the shared and the exclusive locks of a whole backup.
     let (locks, saved) = (folder.join("locks"), cluster.shared().join("locks"));
     fs::create_dir(&saved).unwrap();

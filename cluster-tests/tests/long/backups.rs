@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::backup_servers::{S3_KEYS, S3_LOCATION, Server, installed, key_pair, s3, sftp};
 use crate::backup_target::{
-    KEEP_TWO, QUICK_COPIES, assert_fails, burn_and_restore, create, ids, is_stored, memory,
-    remember, restic,
+    KEEP_TWO, OWN_DISK, QUICK_COPIES, assert_fails, burn_and_restore, create, ids, is_stored,
+    memory, remember, restic,
 };
 
 fn cluster(nodes: u32) -> Cluster {
@@ -217,10 +217,11 @@ fn the_last_backup_of_a_lost_home_stays_and_starts_its_agent() {
     cluster.ok(&["agent", "delete", "f/deleted"]);
     ["n1", "n2"].iter().for_each(|node| drop(cluster.ok(&["node", "uncordon", node])));
     // Each host has a folder of its own at this path.
-    assert_fails(&cluster.cli(&["backup", "to", "/etc/fleet-cluster"]), "is the folder mounted");
+    let unshared = cluster.cli(&["backup", "to", "/etc/fleet-cluster", OWN_DISK]);
+    assert_fails(&unshared, "is the folder mounted");
     let folder = cluster.shared().join("backups");
     fs::create_dir(&folder).unwrap();
-    cluster.ok(&[&["backup", "to", folder.to_str().unwrap()], &KEEP_TWO[..]].concat());
+    cluster.ok(&[&["backup", "to", folder.to_str().unwrap(), OWN_DISK], &KEEP_TWO[..]].concat());
     let first = ids(&cluster).remove(0);
 
     cluster.power_off(host_of(&cluster.agent("f/waiting")));
@@ -244,7 +245,7 @@ fn a_node_without_restic_is_named() {
     let mut cluster = cluster(3);
     let folder = cluster.shared().join("backups");
     fs::create_dir(&folder).unwrap();
-    cluster.ok(&["backup", "to", folder.to_str().unwrap()]);
+    cluster.ok(&["backup", "to", folder.to_str().unwrap(), OWN_DISK]);
     let programs = cluster.shared().join("bin");
     let programs = programs.display();
     shell(&format!(
@@ -258,7 +259,7 @@ fn a_node_without_restic_is_named() {
     let why = format!("on node n{host}, the program restic is not installed");
     until(120, "a problem", || cluster.cli(&["backup", "now"]).err.contains(&why).then_some(()));
     assert!(cluster.cli(&["status"]).out.contains(&why));
-    assert_fails(&cluster.cli(&["backup", "to", folder.to_str().unwrap()]), &why);
+    assert_fails(&cluster.cli(&["backup", "to", folder.to_str().unwrap(), OWN_DISK]), &why);
 }
 
 #[test]
@@ -276,7 +277,8 @@ fn a_busy_home_is_stored_at_a_single_moment_and_a_stale_lock_is_removed() {
     let folder = cluster.shared().join("backups");
     fs::create_dir(&folder).unwrap();
     let password =
-        cluster.ok(&[&["backup", "to", folder.to_str().unwrap()], &KEEP_TWO[..]].concat());
+        cluster
+            .ok(&[&["backup", "to", folder.to_str().unwrap(), OWN_DISK], &KEEP_TWO[..]].concat());
     let password = password.trim();
     let mut holder = Command::new("restic");
     holder.env("RESTIC_PASSWORD", password).args(["--no-cache", "backup", "--stdin", "--repo"]);
@@ -328,7 +330,7 @@ fn many_homes_share_one_snapshot() {
     let folder = cluster.shared().join("backups");
     fs::create_dir(&folder).unwrap();
     let location = folder.to_str().unwrap();
-    let password = cluster.ok(&["backup", "to", location]);
+    let password = cluster.ok(&["backup", "to", location, OWN_DISK]);
     for _ in 0..7 {
         let began = Instant::now();
         cluster.ok(&["backup", "now"]);

@@ -33,7 +33,7 @@ macro_rules! tiny_runs {
 
 tiny_runs! {
     throughput failover node_lost density nanobots resting hosting chats commits interfaces nomad
-    compare
+    neighbours crowd compare
 }
 
 #[test]

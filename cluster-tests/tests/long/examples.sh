@@ -146,15 +146,18 @@ plugin() {
   is_quoted plugin/assistant.yaml bots 'A plugin from npm'
   prepare plugin/assistant.yaml
   cp -r "$1/cache" npm-cache
-  chmod -R a+rwX npm-cache
-  add_environment plugin/assistant.yaml npm_config_offline=true "npm_config_cache=$PWD/npm-cache" \
+  chmod -R a+rX npm-cache
+  # A build can write only to its own folders, and npm writes to its cache.
+  sed -i -e 's|^\( *\)inputs: .*|&\n\1variables: [npm_config_offline, npm_config_registry]|' \
+    -e "s|^\\( *\\)cp npm/.*|&\\n\\1cp -r $PWD/npm-cache .npm|" plugin/assistant.yaml
+  add_environment plugin/assistant.yaml npm_config_offline=true \
     "npm_config_registry=$(<"$1/registry")"
   has 'Likes jasmine tea' "$(follow bots 'A plugin from npm')"
 }
 
 plugin_after_failover() {
   local first
-  step "the next node installs the plugin again"
+  step "the next node has the plugin"
   first=$(node_of home/assistant)
   lose_node_of home/assistant
   await "^[^$first]" node_of home/assistant

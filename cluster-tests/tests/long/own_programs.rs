@@ -32,6 +32,8 @@ fn copy_examples(cluster: &Cluster) {
     let desk = example("python-agent/desk.yaml").replace("https://api.openai.com", URL);
     assert!(blocks("own-agent", "yaml")[0].lines().all(|line| desk.contains(line)));
     let offline = format!("{{PIP_NO_INDEX: '1', PIP_FIND_LINKS: {shared}/wheels}}");
+    let desk =
+        desk.replace("build:", "build:\n          variables: [PIP_NO_INDEX, PIP_FIND_LINKS]");
     write("desk.yaml", &format!("{desk}    environment: {offline}\n"));
     let model = example("local-model.yaml")
         .replace("/opt", &shared)

@@ -74,6 +74,10 @@ fn the_page_follows_a_takeover_to_its_end() {
     assert_eq!(browser.value("document.querySelectorAll('.node.bad .square').length"), 0);
     inspect(&mut browser, "now");
 
+    browser.value("location.hash = 'find/crash'");
+    browser.wait_for("1 agent with “crash”");
+    browser.value("location.hash = ''");
+    browser.wait_for("What happened");
     "/returns".chars().for_each(|key| browser.press(&key.to_string()));
     browser.wait_for("1 agent with");
     browser.press("Enter");
@@ -89,7 +93,7 @@ fn the_page_follows_a_takeover_to_its_end() {
     browser.wait_for("What happened");
 
     drop(web);
-    browser.wait_for("No leader has answered since");
+    browser.wait_for("The command fleet-cluster web has not answered since");
     assert_eq!(
         browser.value("window.isSameDocument && document.body.classList.contains('stale')"),
         true
@@ -200,7 +204,7 @@ fn a_phone_logs_in_once_with_a_real_certificate() {
     );
 
     drop(web);
-    browser.wait_for("No leader has answered since");
+    browser.wait_for("localhost:8443 has not answered since");
     let _web = start();
     browser.wait_for("live from n1");
     browser.value("location.hash = 'agents/f/a'");

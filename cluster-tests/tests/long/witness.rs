@@ -70,7 +70,7 @@ fn bring_back(cluster: &mut Cluster, host: u32) {
 #[test]
 fn two_machines_and_a_witness_work_as_the_manual_says() {
     let cluster = Cluster::hosts(3);
-    cluster.configure(3, "memory_bytes = 1_000_000_000\n");
+    cluster.configure(3, "memory_bytes = 1_000_000_000\nlabels = { witness = \"true\" }\n");
     let mut cluster = cluster.form(3, "default");
     let manual = read_checkout("docs/guides/install.md");
     let (_, section) = manual.split_once("## Two machines and a witness").unwrap();

@@ -34,7 +34,12 @@ pub fn assert_audit_and_events(cluster: &Cluster, stored: &TempDir) {
     for (command, list) in [("audit", "entries"), ("events", "events")] {
         let present = cluster.json(&[command, "--limit", "200"]);
         let present = present[list].as_array().unwrap();
-        for record in json_of(stored, &format!("{command}.json"))[list].as_array().unwrap() {
+        // The messages of events are not stored, and those about drains have other words now.
+        let earlier = text_of(stored, &format!("{command}.json"))
+            .replace("\"is drained\"", "\"begins a drain\"")
+            .replace("its node is drained", "its node is being drained");
+        let earlier: Value = serde_json::from_str(&earlier).unwrap();
+        for record in earlier[list].as_array().unwrap() {
             assert!(present.iter().any(|it| differences("", record, it).is_empty()), "{record}");
         }
     }

@@ -171,6 +171,9 @@ fn the_backup_is_restored() {
     assert_eq!(checked.code, 0, "{checked:?}");
     let repository: String = path_of(&stored, "runtimes/backup-2d8ede4");
     restore_on_first_host(&mut cluster, &["--from", &repository], &code);
+    let status = cluster.json(&["backup", "status"]);
+    let target = status["status"]["target"]["location"].as_str().unwrap();
+    assert_ne!(target, repository, "new backups go to a copy on the node's own disk");
     assert_same_export(&cluster, &stored);
     assert_migrated(&cluster, &stored, SETTINGS);
     assert_eq!(words_of_server(&cluster), "monday friday sunday\n");

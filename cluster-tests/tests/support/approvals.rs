@@ -38,6 +38,9 @@ pub(super) fn ask_for_refunds(cafe: &Cafe) -> [String; 2] {
         });
         newest
     });
+    cafe.writes(33, "Refund 33");
+    cafe.reads_times("33: Not done yet", 2);
+    assert_eq!(held(cafe).len(), 2, "equal requests are one");
     let shown: String = cafe.ok(&format!("task get {}", tasks[0]), "");
     assert!(shown.contains("telegram:33") && shown.contains(NOTE), "{shown}");
     tasks
@@ -46,7 +49,8 @@ pub(super) fn ask_for_refunds(cafe: &Cafe) -> [String; 2] {
 /// Approves the first task and declines the second on the phone.
 pub(super) fn decide(cafe: &Cafe, phone: &mut Browser, [first, second]: &[String; 2]) {
     phone.click("cafe");
-    see(phone, "Waiting for your approval", "requests");
+    phone.wait_for("Ada · telegram:33");
+    see(phone, r#""seats": 33"#, "requests");
     phone.value(&format!("document.querySelector('[href=\"#{first}\"]').click()"));
     phone.wait_for("Ada\n\ntelegram:33");
     see(phone, &format!("\"note\": \"{NOTE}\""), "request");
@@ -54,15 +58,17 @@ pub(super) fn decide(cafe: &Cafe, phone: &mut Browser, [first, second]: &[String
     phone.click("Approve");
     phone.click("Approve now");
     phone.wait_for("Approved and done");
+    phone.wait_for("The bot has sent the guest the outcome.");
+    assert!(cafe.get("texts").contains("33: Your refund was approved"));
     see(phone, "Approved by maria", "approved");
-    hears(cafe, "33: Your refund was approved");
-    let actions: String = cafe.ok("agent actions cafe/host", "");
+    let actions: String = cafe.actions_without_a_node();
     let is_sent = |line: &str| line.contains(" called: sent ") && line.ends_with("refund");
     assert!(actions.lines().any(is_sent), "{actions}");
 
     phone.open(&format!("https://bots.test/#{second}"));
     phone.wait_for("telegram:44");
     phone.click("Decline");
+    phone.click("Decline now");
     phone.wait_for("Nothing was done.");
     hears(cafe, "44: Your refund was declined");
     let late: Said = cafe.world.cluster.cli(&["task", "approve", second]);
@@ -73,6 +79,35 @@ pub(super) fn decide(cafe: &Cafe, phone: &mut Browser, [first, second]: &[String
     let stored: &str = task["task"]["toolCall"]["arguments"].as_str().unwrap();
     assert_eq!(call["arguments"], serde_json::from_str::<Value>(stored).unwrap());
     assert_eq!(call["guest"], "telegram:33");
+    approve_a_repeat_in_a_bad_hour(cafe, phone);
+}
+
+/// The shop refunds but loses its answer, and the model has no words for the guest.
+fn approve_a_repeat_in_a_bad_hour(cafe: &Cafe, phone: &mut Browser) {
+    cafe.writes(33, "Refund 33");
+    let again: String = until(240, "the next request", || held(cafe).pop());
+    cafe.reads_times("33: Not done yet", 3);
+    cafe.get("cut");
+    cafe.get("mute");
+    phone.click("cafe");
+    phone.wait_for("refund: Declined");
+    see(phone, "The same request was approved before.", "repeat-listed");
+    phone.open(&format!("https://bots.test/#{again}"));
+    see(phone, "Show the earlier request", "repeat");
+    phone.click("Approve");
+    phone.click("Approve now");
+    phone.wait_for("Approved, but the outcome is unknown");
+    see(phone, "Please tell the guest yourself.", "doubt");
+    hears(cafe, "4711: Nobody knows whether a call of the tool refund was done.");
+    hears(cafe, "4711: A guest may not have heard the outcome");
+    phone.click("cafe");
+    phone.wait_for("The outcome of an approved request is unknown");
+    see(phone, "refund: Approved, but the outcome is unknown", "decided");
+    assert!(!phone.shows("Failed") && !phone.shows("has failed") && !phone.shows("Cancelled"));
+    phone.look(1280, 800, "light");
+    see(phone, "Please tell the guest yourself.", "decided-desktop");
+    let listed: String = cafe.ok("task list cafe --decided", "");
+    assert!(listed.contains(" unknown ") && listed.contains("for telegram:44"), "{listed}");
 }
 
 pub(super) fn hold_a_task(cafe: &Cafe) {

@@ -46,7 +46,31 @@ impl Cafe {
     }
 }
 
+/// A second download of the price list has another name. No result outlasts its file.
+fn replace_a_price_list(phone: &mut Browser) {
+    upload(phone, "Prices.csv", r"'Product;Price\nCake;2\n'");
+    phone.wait_for("The bot searches 1 file.");
+    phone.fill("Try a question", "cake");
+    phone.click("Search");
+    until(60, "the result", || {
+        (phone.value("document.body.innerText.split('Price: 2').length") == 3).then_some(())
+    });
+    upload(phone, "prices (1).csv", r"'Product;Price\nCake;3\n'");
+    see(phone, "Does this replace a file?", "second-list");
+    phone.click("Continue");
+    phone.wait_for("The bot knows prices (1).csv now.");
+    until(60, "the end of the first list", || {
+        (!phone.shows("Prices.csv") && !phone.shows("Price: 2")).then_some(())
+    });
+    phone.wait_for("The bot also finds other words now.");
+    phone.click("Remove");
+    phone.click("Remove now");
+    phone.wait_for("The bot searches 0 files.");
+    until(60, "the end of the preview", || (!phone.shows("The bot knows")).then_some(()));
+}
+
 pub fn check_a_small_file(cafe: &Cafe, phone: &mut Browser) {
+    replace_a_price_list(phone);
     upload(phone, "prices.csv", r"'Product;Price\nUmbrella <b>;12\nCake;4\n'");
     phone.wait_for("Product: Cake | Price: 4");
     see(phone, "The bot also finds other words now.", "preview");
@@ -79,6 +103,19 @@ pub fn export_without_the_node(cafe: &Cafe) {
     assert!(read("*/conversations-0001.csv").contains("telegram:"));
     assert!(read("*/usage-0001.json").contains("fleets/cafe/agents/host"));
     assert!(!read("*").contains("-of-the-test"), "the archive has a secret");
+}
+
+/// The long and the refused row come before the row that a question needs.
+pub fn pass_over_refused_rows(cafe: &Cafe) {
+    cafe.get("vectors?state=fussy");
+    let rows: String = format!("{};1\nA rude word;2\nUmbrella;14\n", "Long ".repeat(280));
+    let added: Said = cafe.add("prices.csv", &rows);
+    assert!(added.code != 0 && added.err.contains("passage \"Product: A rude word"), "{added:?}");
+    let found: Said = cafe.search("rain");
+    assert!(found.out.contains("Price: 14"), "{found:?}");
+    assert!(found.err.contains("1 of 304 passages have no vector"), "{found:?}");
+    cafe.get("vectors?state=up");
+    cafe.ok("knowledge remove cafe/host prices.csv", "");
 }
 
 pub fn outlast_faults_of_the_model(cafe: &Cafe, phone: &mut Browser) {

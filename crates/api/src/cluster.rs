@@ -28,7 +28,7 @@ use super::{
     status::{
         absent_nodes::{self, Contact},
         agent_counts::AgentCounts,
-        causes, clock_problems, listing, problems, sick_nodes, voter_problems,
+        causes, clock_problems, listing, maintenance, problems, sick_nodes, voter_problems,
     },
     task,
 };
@@ -122,6 +122,7 @@ impl Api {
             .into_iter()
             .chain(voter_problems::find(state, own, &self.raft.stalls(), is_explained))
             .chain(problems::find(state, moves, &refused, &unreachable, &unstable, &stuck))
+            .chain(self.drained_problems(state))
             .chain(crate::status::differing_voters::find(state, self.raft.differences()))
             .chain(absent_nodes::find(state, contact, own, unreached.as_deref()))
             .chain(unreached.and_then(|why| problems::of_own_address(state, own, &why)))
@@ -206,6 +207,9 @@ impl Api {
         problems.extend(counts.problems);
         problems.iter_mut().for_each(|problem| causes::date(state, problem));
         causes::link(state, &self.copies, &self.raft.stalls(), &mut problems);
+        if is_whole {
+            maintenance::advise(state, &mut problems);
+        }
         let (waiting_moves, waiting_move_count) = self.waiting_moves(state, caller);
         ClusterStatus {
             cluster_id: cluster.map(|c| c.id.to_string()).unwrap_or_default(),

@@ -8,7 +8,7 @@ use fleet_control::auth::{
     secrets::grant_secret,
 };
 use fleet_core::{
-    Operation, Outcome, Rejection, Role, State,
+    Operation, Outcome, Rejection,
     commands::{AcceptInvitation, ConfirmGrant, CreateGrant, EndCertificates, RevokeGrant},
     model::{Grant, GrantRole, Provisioning, Right, SitePart},
 };
@@ -137,7 +137,12 @@ fn parse_provisioning(
             format!("state at most {PROVIDER_URLS_MAX} addresses like https://example.com/v1");
         return Err(invalid("provisioning.provider_urls", "", &why));
     }
-    let bounds = bounds::parse(&bounds.unwrap_or_default())?;
+    let mut bounds: v1::FleetBounds = bounds.unwrap_or_default();
+    // A stolen token of a provisioner must not open the private network.
+    if bounds.network == 0 && bounds.allowed_hosts.is_none() {
+        bounds.network = v1::Network::Internet.into();
+    }
+    let bounds = bounds::parse_widest(&bounds)?;
     Ok(Some(Box::new(Provisioning { prefix, fleets, bounds, provider_urls })))
 }
 
@@ -200,15 +205,6 @@ fn parse(
         is_unconfirmed: false,
     };
     Ok(CreateGrant { grant, ttl_ms: parse_ttl_ms(request)?, renews: request.renew })
-}
-
-/// Returns the ways that remain open to root on a worker, in words.
-fn open_ways(state: &State) -> Vec<String> {
-    let has_workers = state.nodes().values().any(|node| node.role == Role::Worker);
-    let has_backups = state.backups().is_some_and(|backups| backups.is_on);
-    let why = "every node writes to the target of the backups, so root on a worker can still read the \
-               backups, and the keys of the voters in them";
-    (has_workers && has_backups).then(|| why.to_owned()).into_iter().collect()
 }
 
 #[fleet_proto::service]
@@ -336,7 +332,7 @@ impl GrantService for Api {
         let request = request.into_inner();
         self.change(&request.request_id, &request, Operation::EndCertificates(EndCertificates))
             .await?;
-        Ok(Response::new(EndCertificatesResponse { warnings: self.raft.read(open_ways) }))
+        Ok(Response::new(EndCertificatesResponse::default()))
     }
 
     async fn get_caller(

@@ -92,6 +92,9 @@ impl Api {
     }
 
     fn describe_copy(&self, state: &State, agent: &Agent, to: NodeId) -> String {
+        if let Some(words) = self.copies.builds.describe_move(state, agent, to) {
+            return words;
+        }
         let copy = self.copies.of(agent).into_iter().find(|it| it.node == to && it.report.is_copy);
         let progress: String = match copy {
             Some(copy) if !copy.report.problem.is_empty() => copy.report.problem,

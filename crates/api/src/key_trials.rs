@@ -1,16 +1,35 @@
 //! Tries the new key of a route at once, so that no customer finds the mistake.
+//!
+//! A key that replaces another is tried before it is stored. Only a refusal keeps it out, so that a
+//! leaked key stays replaceable during an outage.
 
 use std::time::Duration;
 
 use fleet_control::leader::hosting::trials::{Trials, pending};
-use fleet_proto::v1::{SetSecretResponse, model_trial::State as Verdict};
+use fleet_proto::{
+    error::status,
+    v1::{SetSecretResponse, model_trial::State as Verdict},
+};
 use fleet_types::{FleetName, SecretName};
 use tokio::time::{Instant, timeout_at};
+use tonic::{Code, Status};
 
 use crate::Api;
 
 /// Time after which `SetSecret` answers without a result, because clients repeat a call after 5 s.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Fails if the provider of a route has refused the value that is to replace `secret`.
+pub(crate) fn check_accepted(secret: &SecretName, tried: &SetSecretResponse) -> Result<(), Status> {
+    let refusal = tried.route_trials.iter().find(|(_, it)| it.state() == Verdict::KeyRefused);
+    let Some((route, trial)) = refusal else { return Ok(()) };
+    let why: String = format!(
+        "secret {secret} keeps its value, because route {route} fails with the new one: {}, or \
+         call with --allow-refused-key (allow_refused_key)",
+        trial.message
+    );
+    Err(status(Code::FailedPrecondition, "KEY_REFUSED", why, &[("route", route.as_str())]))
+}
 
 impl Api {
     pub(crate) fn trials(&self) -> Trials<'_> {
@@ -18,12 +37,16 @@ impl Api {
     }
 
     /// Tries the routes that use a secret, and returns a response with only the results.
+    ///
+    /// A `candidate` takes the place of the stored value. Routes that lack a value are not tried.
     pub(crate) async fn try_key(
         &self,
         fleet: &FleetName,
         secret: &SecretName,
+        candidate: Option<&str>,
         began: Instant,
     ) -> SetSecretResponse {
+        let candidate = candidate.map(|value| (secret, value));
         let own = self.raft.id();
         let mut calls = Vec::new();
         self.raft.read(|state| {
@@ -35,7 +58,8 @@ impl Api {
                 }
                 // The owner sets the secrets of a route one by one.
                 if fleet.models.routes[name].secrets().all(|it| state.has_value(fleet, it)) {
-                    let (call, has_bots) = self.trials().try_key(state, fleet, name, own);
+                    let (call, has_bots) =
+                        self.trials().try_key(state, fleet, name, own, candidate);
                     // A slow call goes on, so that `status` names a late refusal.
                     calls.push((name.to_string(), fleet_runtime::spawn(call), has_bots));
                 }

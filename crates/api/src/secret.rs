@@ -37,6 +37,7 @@ use tonic::{Request, Response, Status};
 use super::{
     Api,
     change::{parse_at_once, parse_trial},
+    key_trials::check_accepted,
     paging::Page,
 };
 
@@ -95,6 +96,14 @@ fn check_value(value: &str) -> Result<(), Status> {
     }
 }
 
+/// Refuses a caller who may not set a secret, where no log entry would.
+fn check_caller(state: &State, fleet: &FleetName, name: &SecretName) -> Result<(), Status> {
+    if is_by_admin() || provisioner().is_some() {
+        return Ok(());
+    }
+    check_secret_authority(state, fleet, name).map_err(|it| from_rejection(&it))
+}
+
 /// Reads the names of the secrets that a fleet's agents get, and sorts them.
 pub(super) fn parse_names(field: &str, names: &[String]) -> Result<Vec<SecretName>, Status> {
     let parse = |name: &String| {
@@ -122,7 +131,8 @@ impl SecretService for Api {
         &self,
         request: Request<SetSecretRequest>,
     ) -> Result<Response<SetSecretResponse>, Status> {
-        let SetSecretRequest { name, value, request_id, trial_seconds, at_once } =
+        let allow_refused_key: bool = request.get_ref().allow_refused_key;
+        let SetSecretRequest { name, value, request_id, trial_seconds, at_once, .. } =
             request.into_inner();
         let (fleet, name) = resource::parse_secret("name", &name)?;
         check_value(&value)?;
@@ -135,20 +145,28 @@ impl SecretService for Api {
         let trial_ms = parse_trial(trial_seconds)?;
         let at_once = parse_at_once(at_once)?;
         let began = tokio::time::Instant::now();
-        let turn = self.change_turns.of(&fleet).lock().await;
-        let stored = self.read(|state| {
-            // A repeated request gets its earlier outcome from the state machine.
-            let is_new = key.as_ref().is_none_or(|key| !state.requests().contains_key(&key.id));
-            let secret = state.secret(&fleet, &name).filter(|_| is_new)?;
+        // A repeated request gets its earlier outcome from the state machine.
+        let is_new =
+            |state: &State| key.as_ref().is_none_or(|key| !state.requests().contains_key(&key.id));
+        let find_stored = |state: &State| {
+            let secret = state.secret(&fleet, &name).filter(|_| is_new(state))?;
             let version = stored_version(state, &keys, secret, &value)?;
             Some((version, version == asked_version(state, secret)))
-        });
-        let stored = stored.await?;
-        // An unchanged value reaches no log entry, and the answer would confirm a guessed key.
-        if !is_by_admin() && provisioner().is_none() {
-            let allowed = |state: &State| check_secret_authority(state, &fleet, &name);
-            self.raft.read(allowed).map_err(|it| from_rejection(&it))?;
+        };
+        let mut tried: SetSecretResponse = SetSecretResponse::default();
+        let needs_trial = |state: &State| -> Result<bool, Status> {
+            check_caller(state, &fleet, &name)?;
+            Ok(is_new(state) && find_stored(state).is_none_or(|(_, is_asked)| !is_asked))
+        };
+        // The trial precedes the turn, so that a slow provider holds up no other change.
+        if !allow_refused_key && self.read(needs_trial).await?? {
+            tried = self.try_key(&fleet, &name, Some(&value), began).await;
+            check_accepted(&name, &tried)?;
         }
+        let turn = self.change_turns.of(&fleet).lock().await;
+        let stored = self.read(find_stored).await?;
+        // An unchanged value reaches no log entry, and the answer would confirm a guessed key.
+        self.raft.read(|state| check_caller(state, &fleet, &name))?;
         let unchanged = stored.is_some_and(|(_, is_asked)| is_asked);
         let bytes = value.len() + SMALL;
         let (of, secret) = (fleet.clone(), name.clone());
@@ -172,7 +190,9 @@ impl SecretService for Api {
         let shown = |state: &State| state.secret(&fleet, &name).map(|_| show(state, &fleet, &name));
         let secret = self.read(shown).await?;
         drop(turn);
-        let tried = self.try_key(&fleet, &name, began).await;
+        if tried.route_trials.is_empty() {
+            tried = self.try_key(&fleet, &name, None, began).await;
+        }
         Ok(Response::new(SetSecretResponse { secret, unchanged, ..tried }))
     }
 

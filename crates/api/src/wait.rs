@@ -59,6 +59,8 @@ struct Leader {
     tried_fleets: Mutex<BTreeSet<FleetName>>,
     /// The awaited purge, if the call has stated the id of its fleet.
     ending: Option<Ending>,
+    /// Counts the wait against the limit of its caller.
+    slot: Arc<()>,
 }
 
 impl Leader {
@@ -116,6 +118,11 @@ impl Source for Leader {
 
     fn now_seconds(&self) -> u64 {
         clock::cluster_now().0 / 1_000
+    }
+
+    fn open_waits(&self) -> u32 {
+        // The service holds one further reference.
+        convert::api::count(Arc::strong_count(&self.slot) - 1)
     }
 
     async fn names(&self, parent: &str) -> Result<Vec<String>, Status> {
@@ -194,11 +201,10 @@ fn check_purged(state: &State, name: &str) -> Result<Option<Ending>, Status> {
     Err(status(Code::FailedPrecondition, "NOT_PURGED", why, &[]))
 }
 
-/// A wait that counts against the limit of its caller.
+/// A wait in progress.
 struct Open {
     api: Arc<Api>,
     waiting: Waiting<Leader>,
-    _slot: Arc<()>,
 }
 
 impl Open {
@@ -251,11 +257,12 @@ impl Service {
             proves_bots_since: proves.then(Instant::now),
             tried_fleets: Mutex::default(),
             ending,
+            slot,
             role: caller.role(),
             must_serve: matches!(&wait, Wait::Agents(request) if request.must_serve),
         };
         let waiting = Waiting::begin(leader, wait).await?;
-        Ok(Box::new(Open { api: self.api.clone(), waiting, _slot: slot }))
+        Ok(Box::new(Open { api: self.api.clone(), waiting }))
     }
 
     async fn success(&self, request: Request<Wait>) -> Result<WatchWaitResponse, Status> {

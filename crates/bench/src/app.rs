@@ -37,8 +37,12 @@ impl App {
     }
 
     pub(crate) fn chat(&self, session: u32) -> Result<()> {
+        self.chat_with(&format!("f/a{}", session % AGENTS), session)
+    }
+
+    pub(crate) fn chat_with(&self, agent: &str, session: u32) -> Result<()> {
         let body: Value = json!({
-            "model": format!("f/a{}", session % AGENTS),
+            "model": agent,
             "user": format!("customer-{session}"),
             "messages": [{"role": "user", "content": "parcel"}],
         });

@@ -65,7 +65,10 @@ struct Times(Vec<(String, Result<f64>)>);
 impl Times {
     fn take<T>(&mut self, name: impl Into<String>, call: impl FnOnce() -> Result<T>) {
         let began = Instant::now();
-        self.0.push((name.into(), call().map(|_| began.elapsed().as_secs_f64())));
+        let (name, result): (String, Result<T>) = (name.into(), call());
+        // A large cluster takes minutes, and the table comes only at the end.
+        eprintln!("{name}: {:.2?}", began.elapsed());
+        self.0.push((name, result.map(|_| began.elapsed().as_secs_f64())));
     }
 }
 
@@ -83,7 +86,8 @@ fn run_command(cluster: &Cluster, line: &str) -> Result<()> {
     let file = |name: &str| cluster.shared().join(name).display().to_string();
     let line: String = line.replace("SAME", &file("same.json"));
     let line: String = line.replace("CHANGED", &file("changed.json"));
-    let said = cluster.cli(&line.split(' ').collect::<Vec<&str>>());
+    let args: Vec<&str> = line.split(' ').collect();
+    let said = cluster.operator().with_first_trial().run(&args, "");
     // `plan` reports changes with the code 1, and `status` problems with the code 6.
     let is_done: bool = matches!(said.code, 0 | 6) || said.code == 1 && line.starts_with("plan");
     ensure!(is_done, "exit code {}: {}", said.code, said.err);

@@ -10,6 +10,7 @@ mod chats;
 mod commits;
 mod comparison;
 mod costs;
+mod crowd;
 mod density;
 mod etcd;
 mod failover;
@@ -19,6 +20,7 @@ mod hosting;
 mod interfaces;
 mod load;
 mod nanobots;
+mod neighbours;
 mod node_lost;
 mod nomad;
 mod resting;
@@ -60,6 +62,10 @@ enum What {
     Interfaces,
     /// Start, own memory, idle cost and failover of sleeping processes, compared with Nomad
     Nomad,
+    /// Acknowledgements of a quiet fleet beside noisy fleets, and the memory for the largest HOME
+    Neighbours,
+    /// One chat to each of 1,000 resting agents, and `status`, across the loss of the leader
+    Crowd,
     /// The main figures of this build against those of --earlier, in alternating turns
     Compare,
 }
@@ -187,6 +193,8 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
         What::Commits => commits::run(binary, args)?,
         What::Interfaces => interfaces::run(binary, &args.agents, scale)?,
         What::Nomad => nomad::run(binary, &args.nomad, scale)?,
+        What::Neighbours => neighbours::run(binary, scale)?,
+        What::Crowd => crowd::run(binary, scale)?,
         What::Compare => comparison::run(args)?,
         What::NodeLost => {
             node_lost::run(binary, args.kills.saturating_sub(2).max(1), &args.profiles, scale)?;

@@ -72,7 +72,7 @@ struct Use {
 }
 
 /// Returns the memory that only one process has, in MB.
-fn private_megabytes(pid: &str) -> Option<f64> {
+pub(crate) fn private_megabytes(pid: &str) -> Option<f64> {
     let status: String = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let size: &str = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
     Some(size.trim_end_matches("kB").trim().parse::<f64>().ok()? * 1024.0 / 1e6)

@@ -307,8 +307,10 @@ impl<'a> Attempts<'a> {
         self.client.liveness.set_silent(self.position, broke_off(&status));
         let is_unknown = reason(&status).is_some_and(|why| why == "OUTCOME_UNKNOWN");
         *self.may_have_arrived |= !had_no_effect(&status);
+        // The refusal of a worker must not hide the answer of a voter.
+        let is_worker: bool = metadata(&status, "role").is_some_and(|role| role == "worker");
         // The clock of the next node may be right.
-        if broke_off(&status) || is_refused_by_clock(&status) {
+        if broke_off(&status) || is_refused_by_clock(&status) || is_worker {
             self.silent.push((self.address(), cause(&status)));
         } else if status.source().is_some() {
             let message = format!("{}: {}", self.address(), cause(&status));

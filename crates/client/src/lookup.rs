@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use fleet_proto::v1::{
     AgentLoad, Fleet, GetAgentRequest, GetAgentResponse, GetClusterStatusRequest,
-    GetClusterStatusResponse, GetFleetRequest, GetFleetResponse, ListAgentsRequest,
-    ListAgentsResponse, ListFleetsRequest, ListFleetsResponse, ListNodesRequest, ListNodesResponse,
-    ListSecretsRequest, ListSecretsResponse, Role, TailAgentLogsRequest, TokenCounts,
-    agent_load::Rest, agent_service_client::AgentServiceClient,
+    GetClusterStatusResponse, GetFleetRequest, GetFleetResponse, GetLastLossRequest,
+    GetLastLossResponse, ListAgentsRequest, ListAgentsResponse, ListFleetsRequest,
+    ListFleetsResponse, ListNodesRequest, ListNodesResponse, ListSecretsRequest,
+    ListSecretsResponse, ListUsageRequest, ListUsageResponse, Role, TailAgentLogsRequest,
+    TokenCounts, agent_load::Rest, agent_service_client::AgentServiceClient,
     cluster_service_client::ClusterServiceClient, fleet_service_client::FleetServiceClient,
     node_service_client::NodeServiceClient, secret_service_client::SecretServiceClient,
+    usage_service_client::UsageServiceClient,
 };
 use fleet_types::limits::MESSAGE_BYTES_MAX;
 use tonic::{Code, Status};
@@ -126,6 +128,38 @@ pub async fn cluster_status(client: &Client) -> Result<GetClusterStatusResponse,
         client.get_cluster_status(GetClusterStatusRequest { all_hints: true }).await
     };
     client.call(status).await
+}
+
+/// Returns all pages of some usage as one response.
+pub async fn list_usage(
+    client: &Client,
+    mut request: ListUsageRequest,
+) -> Result<ListUsageResponse, Status> {
+    let mut all = ListUsageResponse::default();
+    loop {
+        let page = call!(client, UsageServiceClient::list_usage, request).await?;
+        all.agents.extend(page.agents);
+        all.budgets.extend(page.budgets);
+        all.first_day = page.first_day;
+        all.last_day = page.last_day;
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            return Ok(all);
+        }
+    }
+}
+
+/// Returns the latest loss of a node. The answer may be large, because it contains every agent.
+pub async fn last_loss(
+    client: &Client,
+    request: &GetLastLossRequest,
+) -> Result<GetLastLossResponse, Status> {
+    let loss = |channel| async move {
+        let client = NodeServiceClient::new(channel);
+        let mut client = client.max_decoding_message_size(4 * MESSAGE_BYTES_MAX);
+        client.get_last_loss(request.clone()).await
+    };
+    client.call(loss).await
 }
 
 /// Returns the last lines of an agent's log.

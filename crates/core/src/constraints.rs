@@ -1,11 +1,12 @@
 //! Decides whether a node matches an agent, apart from free capacity.
 //!
 //! An agent names a runtime, a version of the runtime, and labels. An agent of the strict class
-//! also needs a node that can stop agents in time. Other agents on the node do not matter here.
+//! also needs a node that can stop agents in time, and a bot with a sandbox a node that can
+//! confine its guests' commands. Other agents on the node do not matter here.
 
 use fleet_types::{AgentClass, ExactVersion, FleetName, Labels, RuntimeName, Version};
 
-use crate::model::{AgentSpec, Node, PendingReason};
+use crate::model::{AgentSpec, Node, NodeReport, PendingReason};
 
 /// Requirements of an agent that do not depend on what else runs on a node.
 #[derive(Clone, Copy)]
@@ -20,6 +21,8 @@ pub(crate) struct NodeConstraints<'a> {
     pub(crate) labels: &'a Labels,
     /// Says whether the node must be able to stop agents in time.
     pub(crate) strict: bool,
+    /// Says whether the node must be able to confine the commands of guests.
+    pub(crate) sandbox: bool,
 }
 
 impl<'a> From<&'a AgentSpec> for NodeConstraints<'a> {
@@ -30,6 +33,7 @@ impl<'a> From<&'a AgentSpec> for NodeConstraints<'a> {
             exact: spec.wants.version.as_ref(),
             labels: &spec.wants.node_labels,
             strict: spec.class == AgentClass::Strict,
+            sandbox: spec.has_sandbox(),
         }
     }
 }
@@ -51,25 +55,27 @@ pub(crate) struct OwnedNodeConstraints {
     exact: Option<ExactVersion>,
     labels: Labels,
     strict: bool,
+    sandbox: bool,
     pub(crate) anti_affine_fleet: Option<FleetName>,
 }
 
 impl OwnedNodeConstraints {
     /// Returns the constraints of an agent that belongs to `fleet`.
     pub(crate) fn new(fleet: &FleetName, spec: &AgentSpec) -> Self {
-        let NodeConstraints { runtime, version, exact, labels, strict } = spec.into();
+        let NodeConstraints { runtime, version, exact, labels, strict, sandbox } = spec.into();
         let (runtime, labels) = (runtime.clone(), labels.clone());
         let (version, exact) = (version.cloned(), exact.cloned());
         let anti_affine_fleet = spec.wants.distinct_nodes.then(|| fleet.clone());
-        Self { runtime, version, exact, labels, strict, anti_affine_fleet }
+        Self { runtime, version, exact, labels, strict, sandbox, anti_affine_fleet }
     }
 }
 
 impl<'a> From<&'a OwnedNodeConstraints> for NodeConstraints<'a> {
     fn from(constraints: &'a OwnedNodeConstraints) -> Self {
-        let OwnedNodeConstraints { runtime, version, exact, labels, strict, .. } = constraints;
+        let OwnedNodeConstraints { runtime, version, exact, labels, strict, sandbox, .. } =
+            constraints;
         let (version, exact) = (version.as_ref(), exact.as_ref());
-        Self { runtime, version, exact, labels, strict: *strict }
+        Self { runtime, version, exact, labels, strict: *strict, sandbox: *sandbox }
     }
 }
 
@@ -87,12 +93,14 @@ pub(crate) fn mismatches(
     let has_labels = report.is_some_and(|report| report.labels.have(constraints.labels));
     // A fit node stops its agents before their lease ends.
     let keeps = report.is_some_and(|report| report.unfit.is_empty());
+    let confines = report.is_some_and(NodeReport::confines_guests);
     [
         (!has_runtime, PendingReason::NoRuntime),
         (!has_labels, PendingReason::NoLabels),
         (has_runtime && lacks_version, PendingReason::NoVersion),
         (has_runtime && !lacks_version && is_old, PendingReason::OldRuntime),
         (constraints.strict && !keeps, PendingReason::NoFitNode),
+        (constraints.sandbox && !confines, PendingReason::NoSandbox),
     ]
     .into_iter()
     .filter_map(|(hinders, reason)| hinders.then_some(reason))

@@ -593,8 +593,8 @@ impl fmt::Display for Rejection {
             ),
             R::GrantExists(name) => write!(
                 f,
-                "the grant {name} exists already: choose another name, or first run `fleet-cluster \
-                 access revoke {name}`"
+                "the grant {name} exists already: choose another name; `fleet-cluster access list` \
+                 shows the names in use"
             ),
             R::GrantUnknown(name) => {
                 write!(f, "there is no grant {name}; `fleet-cluster access list` shows them")

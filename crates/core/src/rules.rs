@@ -20,6 +20,22 @@ pub const RULES_OF_SETTINGS_AS_KEYS: u32 = 14;
 /// First version whose hosts know the key `fleet-cluster.people_trust_each_other` of a `config`.
 pub const RULES_OF_TRUST: u32 = 14;
 
+/// First version whose hosts know the key `fleet-cluster.may_lose_messages` of a `config`.
+pub const RULES_OF_ACCEPTED_LOSS: u32 = 14;
+
+/// First version that stores the `build` of an agent, and whose hosts run builds.
+pub const RULES_OF_BUILDS: u32 = 14;
+
+/// First version that stores the `groups` of a bot's channel, and whose hosts know them.
+pub const RULES_OF_GROUPS: u32 = 14;
+
+/// First version that stores the host names of agents with their certificates, and whose nodes
+/// serve them.
+pub const RULES_OF_HOST_NAMES: u32 = 14;
+
+/// First version that places a bot with a sandbox only on nodes that can confine its commands.
+pub const RULES_OF_SANDBOXES: u32 = 14;
+
 /// Version of the first release. No log has older entries.
 pub const RULES_OF_FIRST_RELEASE: u32 = 5;
 
@@ -166,6 +182,17 @@ pub(crate) const RULES_OF_DECLINED_BACKUPS: u32 = 14;
 
 /// First version that tells a fleet with the stated network `all` from one that states none.
 pub(crate) const RULES_OF_STATED_NETWORKS: u32 = 14;
+
+/// First version that records the start, stop and restart of an agent as events.
+pub(crate) const RULES_OF_RECORDED_ORDERS: u32 = 14;
+
+/// First version that stores the crashes of an agent, the length of its runs, and the witness of a
+/// ban.
+pub(crate) const RULES_OF_CRASHES: u32 = 14;
+
+/// First version in which a guest's equal open calls of a tool are one, and in which the texts of a
+/// call last as long as its record.
+pub const RULES_OF_EQUAL_CALLS: u32 = 14;
 
 /// Returns the version that content needs: `rules` if the content `is_used`, and otherwise
 /// [`OLDEST_PEER`].

@@ -1,10 +1,11 @@
-//! Says how a node asks a chat service for the number of messages that wait for an agent.
+//! Says how a node asks a chat service about an agent: for waiting messages, and for its webhook.
 
-use fleet_proto::host::Assignment;
+use fleet_proto::{host::Assignment, v1::AgentSpec};
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
+    bots::value_of_variable,
     channels::CHANNELS_MAX,
     config_merge::{get, paths_at},
     definition::Definition,
@@ -27,6 +28,18 @@ pub(crate) struct Backlog {
     path: String,
     /// JSON pointer to the number in the answer.
     count: String,
+    /// Keys beside or above a token with the address of Telegram's webhook and with its secret.
+    webhook_keys: Option<[String; 2]>,
+}
+
+/// A webhook at Telegram, as the agent's gateway sets it. The type has no `Debug`.
+pub struct Webhook {
+    /// The address that Telegram calls.
+    pub url: String,
+    /// The secret that Telegram sends.
+    pub secret: String,
+    /// True if the agent has its own Bot API server.
+    pub has_own_server: bool,
 }
 
 /// The request for one account. The type has no `Debug`, because the address holds a token.
@@ -35,6 +48,8 @@ pub struct Question {
     pub url: String,
     /// JSON pointer to the number of waiting messages.
     pub count: String,
+    /// None unless the node knows everything that it needs to set the account's webhook again.
+    pub webhook: Option<Webhook>,
 }
 
 /// Returns the value of `key` beside `path`, or else in the nearest table above.
@@ -46,6 +61,13 @@ impl Definition {
     /// Returns whether a node can ask for the waiting messages of some agents of this runtime.
     pub fn has_backlogs(&self) -> bool {
         self.channels.as_ref().is_some_and(|it| !it.backlogs.is_empty())
+    }
+
+    /// Returns false if an agent certainly has no webhook. This parses no configuration.
+    pub fn may_have_webhook(&self, spec: &AgentSpec) -> bool {
+        let backlogs = self.channels.iter().flat_map(|it| &it.backlogs);
+        let mut keys = backlogs.filter_map(|it| it.webhook_keys.as_ref());
+        keys.any(|[url, _]| spec.config_json.contains(url.as_str()))
     }
 
     /// Returns the text that a value of the configuration states, or to which the value refers.
@@ -63,7 +85,7 @@ impl Definition {
         };
         let spec = assignment.spec.as_ref()?;
         match spec.secret_environment.get(variable) {
-            Some(name) => secret(name),
+            Some(name) => Some(value_of_variable(spec.bot.as_ref(), variable, secret(name)?)),
             None => spec.environment.get(variable).cloned(),
         }
     }
@@ -92,9 +114,22 @@ impl Definition {
                 None => backlog.server.clone(),
             };
             let token = self.text_of(token, assignment, secret)?;
-            let path = backlog.path.replace("{token}", token.trim());
-            let url = format!("{}{path}", server.trim_end_matches('/'));
-            Some(Question { url, count: backlog.count.clone() })
+            let method = backlog.path.replace("{token}", token.trim());
+            let url = format!("{}{method}", server.trim_end_matches('/'));
+            let text = |key: &str| self.text_of(inherited(&config, path, key)?, assignment, secret);
+            let webhook = backlog.webhook_keys.as_ref().and_then(|[url, secret]| {
+                let secret: String = text(secret)?.trim().into();
+                // Any other text is a reference that only the gateway can resolve.
+                let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"_-".contains(&it);
+                let is_known: bool = !secret.is_empty() && secret.bytes().all(is_plain);
+                let has_own_server: bool = server != backlog.server;
+                is_known.then_some(Webhook {
+                    url: text(url)?.trim().into(),
+                    secret,
+                    has_own_server,
+                })
+            });
+            Some(Question { url, count: backlog.count.clone(), webhook })
         };
         let stated = channels.stated_in(&config);
         let mut questions = Vec::new();
@@ -109,19 +144,69 @@ impl Definition {
 
 #[cfg(test)]
 mod tests {
-    use fleet_proto::v1::{AgentSpec, Bot, BotChannel};
+    use fleet_proto::v1::{Bot, BotChannel};
     use serde_json::json;
 
     use super::*;
     use crate::Runtimes;
 
-    fn urls(spec: AgentSpec) -> Vec<String> {
+    fn questions(spec: AgentSpec) -> Vec<Question> {
         let runtimes = Runtimes::load(&[], &[].into()).unwrap();
         let definition = runtimes.get(&spec.runtime.parse().unwrap()).unwrap();
         let mut assignment = Assignment { spec: Some(spec), ..Default::default() };
         runtimes.map_bot(&"f/a".parse().unwrap(), &mut assignment);
-        let secret = |name: &str| (name == "key").then(|| "1:a\n".to_owned());
-        definition.backlog_questions(&assignment, &secret).into_iter().map(|it| it.url).collect()
+        let secret = |name: &str| match name {
+            "key" => Some("1:a\n".to_owned()),
+            "hook" => Some("s-1\n".to_owned()),
+            _ => None,
+        };
+        let all: Vec<Question> = definition.backlog_questions(&assignment, &secret);
+        let may_have: bool = definition.may_have_webhook(assignment.spec.as_ref().unwrap());
+        assert!(may_have || all.iter().all(|it| it.webhook.is_none()));
+        all
+    }
+
+    fn urls(spec: AgentSpec) -> Vec<String> {
+        questions(spec).into_iter().map(|it| it.url).collect()
+    }
+
+    fn webhooks(spec: AgentSpec) -> Vec<String> {
+        let all = questions(spec).into_iter().filter_map(|it| it.webhook);
+        all.map(|it| format!("{} {} {}", it.url, it.secret, it.has_own_server)).collect()
+    }
+
+    #[test]
+    fn the_node_knows_the_webhook_of_a_bot_and_of_each_account_of_another_agent() {
+        let agent = |runtime: &str, telegram: Value| AgentSpec {
+            runtime: runtime.into(),
+            config_json: json!({"channels": {"telegram": telegram}}).to_string(),
+            secret_environment: [("HOOK".into(), "hook".into())].into(),
+            ..AgentSpec::default()
+        };
+        let reference: Value = json!({"source": "file", "provider": "fleet", "id": "/hook"});
+        let accounts: Value = json!({"webhookSecret": reference, "accounts": {
+            "a": {"botToken": "2:b", "webhookUrl": "https://a.test/a"},
+            "b": {"botToken": "3:c", "webhookUrl": "https://a.test/b", "webhookSecret": "x${HOOK}"},
+            "polls": {"botToken": "4:d"},
+        }});
+        assert_eq!(webhooks(agent("openclaw", accounts)), ["https://a.test/a s-1 false"]);
+        let own: Value = json!({
+            "enabled": true,
+            "token": "2:b",
+            "apiRoot": "http://own.test",
+            "webhookUrl": "https://a.test/n",
+            "webhookSecretToken": "${HOOK}",
+        });
+        assert_eq!(webhooks(agent("nanobot", own)), ["https://a.test/n s-1 true"]);
+        for runtime in ["nanobot", "openclaw"] {
+            let webhook: String = "https://a.test/".into();
+            let me: Vec<String> = vec!["7".into()];
+            let channel = BotChannel { token: "key".into(), webhook, me, ..Default::default() };
+            let bot = Bot { channels: [("telegram".into(), channel)].into(), ..Default::default() };
+            let spec = AgentSpec { runtime: runtime.into(), bot: Some(bot), ..Default::default() };
+            let secret: String = crate::bots::secret_token("1:a");
+            assert_eq!(webhooks(spec), [format!("https://a.test/a/f/a/telegram {secret} false")]);
+        }
     }
 
     #[test]

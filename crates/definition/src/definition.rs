@@ -272,7 +272,7 @@ pub struct LimitsTable {
 
 impl LimitsTable {
     /// Converts the table to the type that the host uses.
-    pub(crate) fn limits(self) -> ResourceLimits {
+    pub fn limits(self) -> ResourceLimits {
         ResourceLimits {
             memory_bytes: self.memory_bytes,
             cpu_millis: self.cpu_millis,

@@ -23,6 +23,8 @@ pub struct Directives {
     pub(crate) locked: bool,
     /// True if the people who write to the agent may share its shell and its conversations.
     pub people_trust_each_other: Option<bool>,
+    /// Channels on which the owner accepts that the agent loses messages.
+    pub may_lose_messages: Option<Vec<String>>,
     /// Message that the agent must answer after a change.
     pub test: Option<TestMessage>,
     /// Properties of the agent's model.

@@ -110,6 +110,7 @@ pub enum Request {
     },
     Resume {
         conversation: String,
+        asker: String,
         text: String,
         request_id: String,
     },
@@ -138,6 +139,8 @@ pub enum Request {
     SearchKnowledge {
         query: String,
         meaning: Option<Meaning>,
+        /// The size of the context of the bot's model, if the node knows it.
+        context_tokens: Option<u64>,
     },
     ListUnembedded {
         embedder: Embedder,
@@ -268,6 +271,7 @@ pub struct Reply {
     pub next: String,
     pub periods: Vec<Counts>,
     pub accounts: BTreeMap<String, String>,
+    pub answer: String,
     pub erased: u32,
     pub guests: Vec<String>,
     pub remains: Vec<String>,
@@ -313,12 +317,23 @@ pub struct Conversation {
     updated_ms: u64,
     message_count: u32,
     preview: String,
+    preview_author: String,
     is_taken_over: bool,
     is_blocked: bool,
     waits_since_ms: u64,
     wait_reason: String,
     guest_address: String,
     linked: Vec<String>,
+    is_group: bool,
+    speakers: Vec<Speaker>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Speaker {
+    guest: String,
+    guest_name: String,
+    is_blocked: bool,
 }
 
 /// The command's form of [`v1::ConversationMessage`].
@@ -332,6 +347,8 @@ pub struct Message {
     undelivered: String,
     kind: String,
     files: Vec<GuestFile>,
+    guest: String,
+    guest_name: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -383,8 +400,22 @@ pub(crate) fn known_time(ms: u64) -> Option<Timestamp> {
     (1..=TIME_MAX_MS).contains(&ms).then_some(Timestamp(ms))
 }
 
+fn author_of(word: &str) -> Author {
+    match word {
+        "guest" => Author::Guest,
+        "bot" => Author::Bot,
+        "owner" => Author::Owner,
+        _ => Author::Unspecified,
+    }
+}
+
 impl From<Conversation> for v1::Conversation {
     fn from(it: Conversation) -> Self {
+        let speaker = |it: Speaker| v1::Speaker {
+            guest: one_line(&it.guest, LINE_CHARS_MAX),
+            guest_name: one_line(&it.guest_name, LINE_CHARS_MAX),
+            blocked: it.is_blocked,
+        };
         Self {
             id: it.id,
             guest: it.guest,
@@ -393,24 +424,22 @@ impl From<Conversation> for v1::Conversation {
             update_time: known_time(it.updated_ms).map(timestamp),
             message_count: it.message_count,
             preview: one_line(&it.preview, LINE_CHARS_MAX),
+            preview_author: author_of(&it.preview_author).into(),
             taken_over: it.is_taken_over,
             blocked: it.is_blocked,
             wait_time: known_time(it.waits_since_ms).map(timestamp),
             wait_reason: one_line(&it.wait_reason, LINE_CHARS_MAX),
             guest_address: one_line(&it.guest_address, LINE_CHARS_MAX),
             linked_guests: it.linked,
+            is_group: it.is_group,
+            speakers: it.speakers.into_iter().map(speaker).collect(),
         }
     }
 }
 
 impl From<Message> for v1::ConversationMessage {
     fn from(it: Message) -> Self {
-        let author = match it.author.as_str() {
-            "guest" => Author::Guest,
-            "bot" => Author::Bot,
-            "owner" => Author::Owner,
-            _ => Author::Unspecified,
-        };
+        let author: Author = author_of(&it.author);
         let undelivered = match it.undelivered.as_str() {
             "" => Undelivered::Unspecified,
             "waiting" => Undelivered::Waiting,
@@ -431,6 +460,8 @@ impl From<Message> for v1::ConversationMessage {
             undelivered: undelivered.into(),
             kind: kind.unwrap_or_default().into(),
             files: it.files.into_iter().map(file).collect(),
+            guest: one_line(&it.guest, LINE_CHARS_MAX),
+            guest_name: one_line(&it.guest_name, LINE_CHARS_MAX),
         }
     }
 }

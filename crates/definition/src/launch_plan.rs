@@ -43,7 +43,7 @@ use crate::{
 
 /// `PATH` of agents, and the directories in which the host looks for programs without a slash in
 /// their name.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Least limit for the size of one file of an agent whose HOME is limited, in bytes.
 const FILE_BYTES_MIN: u64 = 1 << 30;
@@ -342,7 +342,7 @@ impl NodeContext {
         Confinement {
             writable: self.writable.clone(),
             hidden: self.hidden.clone(),
-            readable: secrets.collect(),
+            readable: secrets.chain(crate::build_plan::result(assignment)).collect(),
             ports: (block(assignment).base, block(assignment).last()),
             has_port_filter: self.has_port_filter,
             hides_sockets: !matches!(network.try_into(), Ok(Network::Unspecified | Network::All)),
@@ -464,6 +464,7 @@ impl NodeContext {
             own_place::add(&mut environment, key.clone(), variables.fill(value).map_err(fatal)?);
         }
         let left_out = own_place::add_own(&mut environment, own, definition);
+        crate::build_plan::add_result(&mut environment, assignment);
         own_place::add_for_setup(&mut environment, assignment, &home(id));
         if !left_out.is_empty() {
             tracing::warn!(agent = %id, ?left_out, "the host sets these variables itself");
@@ -496,6 +497,8 @@ impl NodeContext {
             // Set only `LC_CTYPE`. `LANG` would load all locale categories, which takes a fifth of
             // a small program's start time.
             ("LC_CTYPE", "C.UTF-8".to_owned()),
+            // Python would hold back 8 KiB of its output, because the log is no terminal.
+            ("PYTHONUNBUFFERED", "1".to_owned()),
             ("FLEET_CLUSTER", self.cluster.to_string()),
             ("FLEET_NODE", self.node.to_string()),
             ("FLEET_NODE_NAME", self.node_name.to_string()),
@@ -670,7 +673,9 @@ fn own(home: &Path, uid: u32) -> io::Result<()> {
 /// HOME. An agent with the same name gets its HOME back at its start.
 pub fn disown(homes: &Path) -> io::Result<()> {
     for home in WalkDir::new(homes).min_depth(2).max_depth(2) {
-        lchown(home?.path(), Some(0), Some(0))?;
+        let home = home?.into_path();
+        let named = |it: io::Error| io::Error::new(it.kind(), format!("{}: {it}", home.display()));
+        lchown(&home, Some(0), Some(0)).map_err(named)?;
     }
     Ok(())
 }

@@ -27,6 +27,7 @@
 
 pub mod backlog;
 pub mod bots;
+mod build_plan;
 mod channel_delivery;
 pub mod channel_log;
 pub mod channels;

@@ -20,7 +20,7 @@ use fleet_proto::{
     host::Assignment,
 };
 use fleet_runner::{is_word_gap, whole_words};
-use fleet_supervision::SETUP_FAILED;
+use fleet_supervision::{BUILD_FAILED, PARKED, SETUP_FAILED};
 use fleet_types::limits::QUOTE_CHARS_MAX;
 use serde_json::Value;
 
@@ -103,6 +103,11 @@ impl Secrets {
         let mut settings: BTreeSet<String> = secret_settings(assignment);
         settings.insert(key);
         Some(Self { values, settings })
+    }
+
+    /// Returns the secrets of a build, which gets its `values` with its order.
+    pub fn of_build(values: impl IntoIterator<Item = String>, assignment: &Assignment) -> Self {
+        Self { values: values.into_iter().collect(), settings: secret_settings(assignment) }
     }
 
     /// Returns a text that changes with the secrets of an agent. It may lie on a disk, because
@@ -375,12 +380,18 @@ pub fn shortened(text: &str) -> String {
     one_line(whole_words(text, QUOTE_CHARS_MAX), QUOTE_CHARS_MAX)
 }
 
-/// Ends the message of an agent's state before the output of a failed setup.
+/// Ends the message of an agent's state before the output of a failed setup or build.
 ///
 /// A setup concerns the agent's deployer, and its output may name private servers and code.
 pub fn without_setup_output(message: &str) -> &str {
-    let end = message.find(SETUP_FAILED).and_then(|at| Some(at + message[at..].find(": ")?));
+    let start = [SETUP_FAILED, BUILD_FAILED].into_iter().filter_map(|it| message.find(it)).min();
+    let end = start.and_then(|at| Some(at + message[at..].find(": ")?));
     &message[..end.unwrap_or(message.len())]
+}
+
+/// Returns the message of an agent's state without the advice to restart a parked agent.
+pub fn without_restart_advice(message: &str) -> &str {
+    message.strip_suffix(PARKED).unwrap_or(message)
 }
 
 /// Returns `text` without the agent's secrets, and without words that look like keys.

@@ -35,7 +35,7 @@ impl Definition {
     /// Returns whether the host or the runtime may give `variable` to an agent.
     pub fn gives(&self, variable: &str) -> bool {
         is_set_by_host(variable)
-            || [PATH, "LC_CTYPE"].contains(&variable)
+            || [PATH, "LC_CTYPE", "PYTHONUNBUFFERED"].contains(&variable)
             || self.environment.contains_key(variable)
             || self.reserved_environment.contains_key(variable)
             || self.model().is_some_and(|it| it.environment.contains_key(variable))

@@ -13,8 +13,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
-    Runtimes, config_merge::paths_at, definition::Definition, idle::IdleMode, template::Variables,
-    versions::Installed,
+    Runtimes, config_merge::paths_at, definition::Definition, directives::Directives,
+    idle::IdleMode, template::Variables, versions::Installed,
 };
 
 /// Names of parts.
@@ -40,15 +40,17 @@ pub struct Tuning {
     gaps: Vec<Gap>,
 }
 
-/// A setting of a channel with which an agent can lose messages, whatever parts it has.
-#[derive(Clone, Debug, Deserialize)]
+/// A channel, or a setting of it, with which an agent can lose messages, whatever parts it has.
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
-struct Gap {
-    channel: String,
-    /// Dotted keys, of which one must be `true`.
+pub struct Gap {
+    /// Name of the channel.
+    pub channel: String,
+    /// Dotted keys, of which one must be `true`; empty if the channel always has the gap.
+    #[serde(default)]
     keys: Vec<String>,
     /// Says what the agent lacks, the effect, and the way out.
-    lacks: String,
+    pub lacks: String,
 }
 
 /// One part of a tuning.
@@ -110,13 +112,18 @@ impl Tuning {
         stated.map_or_else(|| self.parts.keys().cloned().collect(), |list| self.parse(list))
     }
 
-    /// Returns what an agent with this configuration and these channels lacks despite all parts.
-    pub fn gaps_in(&self, config: &Value, channels: &[&str]) -> Vec<&str> {
+    /// Returns the gaps of these channels whose loss the configuration does not accept.
+    pub fn gaps_in(&self, config: &Value, channels: &[&str]) -> Vec<&Gap> {
+        let accepted: Vec<String> =
+            Directives::of(config).ok().and_then(|it| it.may_lose_messages).unwrap_or_default();
         let is_on =
             |key: &String| paths_at(config, key).iter().any(|it| it.1.as_bool() == Some(true));
-        let applies =
-            |gap: &&Gap| channels.contains(&gap.channel.as_str()) && gap.keys.iter().any(is_on);
-        self.gaps.iter().filter(applies).map(|gap| gap.lacks.as_str()).collect()
+        let applies = |gap: &&Gap| {
+            channels.contains(&gap.channel.as_str())
+                && !accepted.contains(&gap.channel)
+                && (gap.keys.is_empty() || gap.keys.iter().any(is_on))
+        };
+        self.gaps.iter().filter(applies).collect()
     }
 
     /// Says why a part is missing that the owner has switched off.
@@ -204,15 +211,15 @@ mod tests {
     }
 
     #[test]
-    fn only_encrypted_matrix_is_a_gap() {
+    fn encryption_is_a_further_gap_of_matrix() {
         let tuning = of_openclaw();
         let gaps = |matrix: &str, channels: &[&str]| {
             let config = format!(r#"{{"channels": {{"matrix": {matrix}}}}}"#);
             tuning.gaps_in(&config.parse().unwrap(), channels).len()
         };
-        assert_eq!(gaps(r#"{"encryption": true}"#, &["matrix"]), 1);
-        assert_eq!(gaps(r#"{"accounts": {"shop": {"encryption": true}}}"#, &["matrix"]), 1);
-        assert_eq!(gaps(r#"{"encryption": false}"#, &["matrix"]), 0);
+        assert_eq!(gaps(r#"{"encryption": true}"#, &["matrix"]), 2);
+        assert_eq!(gaps(r#"{"accounts": {"shop": {"encryption": true}}}"#, &["matrix"]), 2);
+        assert_eq!(gaps(r#"{"encryption": false}"#, &["matrix"]), 1);
         assert_eq!(gaps(r#"{"encryption": true, "enabled": false}"#, &[]), 0);
     }
 }

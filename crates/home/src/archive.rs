@@ -23,6 +23,7 @@ use crate::{
     attributes::{self, Attributes, Kind},
     blocks::READ_BYTES,
     error::At,
+    memory::Claim,
     source::Limits,
     store::Work,
     tree::{Tree, is_gone, split},
@@ -37,11 +38,17 @@ impl Source<'_> {
     /// links.
     pub fn export(&self, to: &mut dyn Write) -> Result<u64, SourceError> {
         let tree = Tree::new(self.home).at(self.home)?;
-        let mut entries = Vec::new();
+        let (mut entries, mut path_bytes) = (Vec::new(), 0);
+        let mut claim: Option<Claim> = self.memory.map(|(memory, fleet)| Claim::new(memory, fleet));
         tree.walk::<SourceError>(self.skip, &mut |path, about| {
             if self.is_copied(about) {
                 entries.push((path.to_vec(), *about));
+                path_bytes += path.len();
                 self.limits.check_entries(entries.len() as u64 - 1)?;
+                let bytes: usize = path_bytes + size_of_val(entries.as_slice());
+                if claim.as_mut().is_some_and(|it| !it.resize(bytes)) {
+                    return Err(SourceError::ShareUsedUp);
+                }
             }
             Ok(())
         })?;

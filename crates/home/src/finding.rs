@@ -4,15 +4,16 @@ use std::{
     collections::BTreeMap,
     fs, io,
     path::PathBuf,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use fleet_proto::home::{Change, change};
-use fleet_types::limits::HOME_INDEX_PATH_BYTES;
+use fleet_types::{FleetName, limits::HOME_INDEX_PATH_BYTES};
 use rustix::fs::fstat;
 
 use crate::{
-    Skip, Source, SourceError, Watcher,
+    Index, IndexMemory, Skip, Source, SourceError, Watcher,
     attributes::{Attributes, Kind},
     error::At,
     index::{Files, IN_FLIGHT_NS, Name},
@@ -66,6 +67,10 @@ pub(crate) struct Paths {
 }
 
 impl Paths {
+    fn of(files: &Files) -> Self {
+        Self { count: files.len() as u64, bytes: files.path_bytes }
+    }
+
     fn and(self, path: &[u8]) -> Self {
         Self { count: self.count + 1, bytes: self.bytes + path.len() as u64 }
     }
@@ -93,7 +98,21 @@ pub(crate) enum Changed {
     File,
 }
 
+impl Index {
+    /// Counts this index in a pool, until the index is dropped. Returns false if it does not fit.
+    pub fn claim(&mut self, memory: &Arc<IndexMemory>, fleet: &FleetName) -> bool {
+        let bytes: u64 = Paths::of(&self.files).memory() + self.files.hash_bytes();
+        self.tracking.claim(memory, fleet, bytes)
+    }
+}
+
 impl Tracking {
+    fn claim(&mut self, memory: &Arc<IndexMemory>, fleet: &FleetName, bytes: u64) -> bool {
+        self.claim.take_if(|it| !it.is_in(memory));
+        let claim: &mut Claim = self.claim.get_or_insert_with(|| Claim::new(memory, fleet));
+        claim.resize(usize::try_from(bytes).unwrap_or(usize::MAX / 2))
+    }
+
     /// Returns the marks for the first pass of a round.
     pub(crate) fn start_round(
         &mut self,
@@ -268,14 +287,11 @@ impl Reading<'_> {
         let files = self.draft.files();
         let new = self.pass.changed.keys().map(|path| &**path).filter(|it| files.get(it).is_none());
         let further = new.chain(self.tracking.left_out.keys().map(Vec::as_slice));
-        let known = Paths { count: files.len() as u64, bytes: files.path_bytes };
-        let paths: Paths = further.fold(known, Paths::and);
+        let paths: Paths = further.fold(Paths::of(files), Paths::and);
         self.check_limits(paths)?;
         let Some((memory, fleet)) = self.source.memory else { return Ok(()) };
-        let bytes = usize::try_from(paths.memory() + files.hash_bytes()).unwrap_or(usize::MAX);
-        let claim: &mut Claim =
-            self.tracking.claim.get_or_insert_with(|| Claim::new(memory, fleet));
-        if claim.resize(bytes) { Ok(()) } else { Err(SourceError::ShareUsedUp) }
+        let fits: bool = self.tracking.claim(memory, fleet, paths.memory() + files.hash_bytes());
+        if fits { Ok(()) } else { Err(SourceError::ShareUsedUp) }
     }
 
     fn check_limits(&self, paths: Paths) -> Result<(), SourceError> {

@@ -35,6 +35,7 @@ use crate::{
     room::{Admitted, Purpose, Room, SMALL_BYTES},
     store::Work,
     tree::Tree,
+    unsynced::Steps,
     writer::Writer,
 };
 
@@ -163,6 +164,7 @@ pub(crate) struct Journal {
     /// Size of all messages, in bytes.
     bytes: u64,
     purpose: Purpose,
+    steps: Steps,
 }
 
 impl Journal {
@@ -175,6 +177,7 @@ impl Journal {
             file: BufWriter::new(file.into()),
             bytes: 0,
             purpose: store.purpose,
+            steps: Steps::default(),
         })
     }
 
@@ -189,7 +192,8 @@ impl Journal {
             .transpose()?;
         let written = prefix(bytes).and_then(|size| {
             self.file.write_all(&size)?;
-            self.file.write_all(bytes)
+            self.file.write_all(bytes)?;
+            self.steps.add(bytes.len() as u64, || self.file.get_ref().sync_data())
         });
         Ok(written.at(&self.path)?)
     }

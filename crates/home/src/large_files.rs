@@ -10,6 +10,7 @@ use crate::{
     blocks::{Block, BlockReader, Hash, block_bytes, to_usize},
     hashes::Hashes,
     outbox::{ChangedFile, Outbox},
+    unsynced::WriteBack,
 };
 
 /// Size from which a file is worth more threads, in bytes.
@@ -63,11 +64,12 @@ fn outline_together(
 
 /// Sends the blocks that differ from the `known` ones, and returns the hashes of all blocks.
 pub(crate) fn send(
-    file: &File,
+    mut write_back: WriteBack<'_>,
     known: &Hashes,
     changed: &mut ChangedFile,
     outbox: &mut Outbox<'_>,
 ) -> Result<Hashes, SourceError> {
+    let file: &File = write_back.file;
     let path: Vec<u8> = changed.header.path.clone();
     let size: u64 = changed.header.size;
     let block: u64 = block_bytes(size);
@@ -84,6 +86,7 @@ pub(crate) fn send(
                 hashes.push(&seen, size);
                 continue;
             }
+            write_back.reach(part.start);
             // The second read counts, because a running agent may have changed the block again.
             reader.read_part(file, &path, block, part, &mut |again| {
                 hashes.push(&again, size);

@@ -125,8 +125,8 @@ pub use receiver::Receiver;
 pub use skip::Skip;
 pub use source::{Abilities, Freezer, FrozenFiles, Limits, Round, Source, SourceError};
 pub use store::{
-    CopyLabel, HomeLabel, HomeStore, Homes, Imported, OpenState, Origin, OwnPointError,
-    PointReceiver, StoreError, VERSION_FILE, is_same_state, retained,
+    BuildFolder, CopyLabel, HomeLabel, HomeStore, Homes, Imported, OpenState, Origin,
+    OwnPointError, PointReceiver, StoreError, VERSION_FILE, is_same_state, platform, retained,
 };
 pub use watch::Watcher;
 pub use watchers::Watchers;

@@ -34,7 +34,7 @@ pub(crate) struct Marks {
 impl Marks {
     /// Marks a path that an event names. An agent can cause any number of events, so these marks
     /// have a limit.
-    pub(crate) fn add_limited(&mut self, path: &[u8], mark: Mark) {
+    pub(crate) fn add_limited(&mut self, path: impl AsRef<[u8]> + Into<Name>, mark: Mark) {
         if self.bytes < BYTES_MAX {
             self.add(path, mark);
         } else {
@@ -61,8 +61,8 @@ impl Marks {
     /// Adds the marks that events have caused.
     pub(crate) fn add_events(&mut self, events: &Self) {
         self.needs_walk |= events.needs_walk;
-        for (path, mark) in events.iter() {
-            self.add_limited(path, mark);
+        for (path, mark) in &events.paths {
+            self.add_limited(path.clone(), *mark);
         }
     }
 

@@ -37,6 +37,10 @@ impl Claim {
         Self { memory: memory.clone(), fleet: fleet.clone(), bytes: 0 }
     }
 
+    pub(crate) fn is_in(&self, memory: &Arc<IndexMemory>) -> bool {
+        Arc::ptr_eq(&self.memory, memory)
+    }
+
     /// Notes that the index takes `bytes` from now on. Returns false if its fleet may not grow.
     pub(crate) fn resize(&mut self, bytes: usize) -> bool {
         let mut by_fleet = self.memory.by_fleet.lock().expect("no holder panics");

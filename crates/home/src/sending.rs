@@ -1,6 +1,6 @@
 //! Reads the paths that differ from the index, and sends their changes.
 
-use std::{collections::HashMap, fs::File};
+use std::{collections::HashMap, fs::File, ops::Range};
 
 use fleet_proto::home::{Change, ExtendedAttributes, change};
 use prost::Message;
@@ -26,6 +26,7 @@ use crate::{
     round::{LITTLE_BYTES, LOOK_BYTES, Reading, now_ns},
     source::FILE_BYTES_MAX,
     tree::{is_gone, split},
+    unsynced::WriteBack,
 };
 
 /// A file counts as busy if it changes within this time after a read, in nanoseconds.
@@ -148,7 +149,7 @@ impl Reading<'_> {
         }
         self.tracking.unwatched.add(about.inode);
         // The file may get its proof in this round, and a failure must not forget the change.
-        self.tracking.unsent.add_limited(path, Mark::default());
+        self.tracking.unsent.add_limited(path.clone(), Mark::default());
         if self.is_hurried && !self.pass.is_frozen && self.is_busy(path, &about) {
             self.next.add(path.clone(), Mark::WRITTEN);
             return Ok(());
@@ -247,11 +248,15 @@ impl Reading<'_> {
         let previous = self.draft.files().get(&path);
         let known = previous.filter(|entry| block_bytes(entry.size) == block_bytes(size));
         let known: Option<&Hashes> = known.and_then(|entry| entry.hashes.as_ref());
+        // The call may wait for the disk, which must not prolong a freeze.
+        let start: fn(&File, Range<u64>) =
+            if self.pass.is_frozen { |_, _| {} } else { self.source.write_back };
+        let mut write_back: WriteBack<'_> = WriteBack { file, start, done: 0 };
         if let Some(known) =
             known.filter(|it| self.source.is_awaited && large_files::fits(it, size))
         {
             self.pass.work += size;
-            return large_files::send(file, known, changed, &mut self.outbox);
+            return large_files::send(write_back, known, changed, &mut self.outbox);
         }
         let mut known = known.map(|it| it.compare(size));
         let (mut hashes, mut checked) = (Hashes::default(), 0);
@@ -261,6 +266,7 @@ impl Reading<'_> {
                 self.outbox.check_time()?;
             }
             if !known.as_mut().is_some_and(|known| known.is_same(&block)) {
+                write_back.reach(block.offset);
                 self.outbox.put_block(changed, &block)?;
             }
             hashes.push(&block, size);

@@ -1,6 +1,8 @@
 //! Reads a HOME and finds what differs from a copy.
 
-use std::{fmt, fs::File, io, num::NonZeroUsize, path::Path, sync::Arc, time::Duration};
+use std::{
+    fmt, fs::File, io, num::NonZeroUsize, ops::Range, path::Path, sync::Arc, time::Duration,
+};
 
 use fleet_proto::home::Change;
 use fleet_types::{
@@ -94,8 +96,8 @@ pub struct Source<'a> {
     pub limits: Limits,
     /// Reports the changes of HOME. Without a watcher, each pass walks through HOME.
     pub watcher: Option<&'a Watcher>,
-    /// The pool that counts the index, and the fleet of HOME. None for a single transfer, which
-    /// must not fail because of other HOMEs.
+    /// The pool that counts the index or the list of an archive, and the fleet of HOME. None for a
+    /// transfer that must not fail because of other HOMEs.
     pub memory: Option<(&'a Arc<IndexMemory>, &'a FleetName)>,
     /// Abilities of the node with the copy. They must be the same in all rounds with one index.
     pub reader: Abilities,
@@ -109,6 +111,9 @@ pub struct Source<'a> {
     pub is_awaited: bool,
     /// Hears of moments up to which the round sends all writes, if it succeeds.
     pub on_moment: Option<&'a dyn Fn()>,
+    /// Starts to write a part of a file to its disk. A round calls this as it sends a large file,
+    /// because a single sync of all its changes would keep the disk from other agents for long.
+    pub write_back: fn(&File, Range<u64>),
 }
 
 /// Kinds of changes that not every node can apply.
@@ -292,6 +297,7 @@ impl<'a> Source<'a> {
             numbering: None,
             is_awaited: false,
             on_moment: None,
+            write_back: |_, _| {},
         }
     }
 

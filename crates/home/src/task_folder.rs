@@ -7,7 +7,7 @@
 use std::{
     ffi::CStr,
     fs::{File, Metadata},
-    io::{self, ErrorKind, Read},
+    io::{self, ErrorKind, Read, Write},
     os::{
         fd::OwnedFd,
         unix::fs::{FileExt, MetadataExt, fchown},
@@ -28,7 +28,7 @@ use rustix::{
 
 use crate::{
     room::{Admitted, ENTRY_BYTES, Purpose, Room},
-    task_archive::{Archive, REPLY, copy_entry},
+    task_archive::{Archive, Cipher, REPLY, copy_entry},
     trash::Trash,
     tree::{Tree, is_gone, split},
 };
@@ -236,7 +236,13 @@ impl TaskFolders {
     }
 
     /// Stores the outputs as the archive `name`. `reply` counts unless an output has the reply.
-    pub fn store_result(&self, name: &str, reply: &str, outputs: &[Output]) -> io::Result<Archive> {
+    pub fn store_result(
+        &self,
+        name: &str,
+        cipher: &Cipher,
+        reply: &str,
+        outputs: &[Output],
+    ) -> io::Result<Archive> {
         let reply: Option<&str> = outputs.iter().all(|it| it.name != REPLY).then_some(reply);
         let start: u64 = reply.map_or(0, str::len) as u64;
         let size: u64 = outputs.iter().map(|it| it.size).fold(start, u64::saturating_add);
@@ -251,10 +257,12 @@ impl TaskFolders {
         let _room: Admitted = self.admit(size)?;
         let unfinished: String = format!("{RESULTS}/{UNFINISHED}");
         self.delete(unfinished.as_bytes())?;
-        self.create(&unfinished).and_then(|file| self.pack(file, name, reply, outputs)).inspect_err(
-            // A partial archive would keep the HOME full. The sweep makes up for a failure.
-            |_| drop(self.delete(unfinished.as_bytes())),
-        )
+        self.create(&unfinished)
+            .and_then(|file| self.pack(file, name, cipher, reply, outputs))
+            .inspect_err(
+                // A partial archive would keep the HOME full. The sweep makes up for a failure.
+                |_| drop(self.delete(unfinished.as_bytes())),
+            )
     }
 
     /// Fills the unfinished archive `file`, and renames the archive to `name`.
@@ -262,32 +270,41 @@ impl TaskFolders {
         &self,
         file: File,
         name: &str,
+        cipher: &Cipher,
         reply: Option<&str>,
         outputs: &[Output],
     ) -> io::Result<Archive> {
         let mut index: Vec<ArchiveEntry> = Vec::new();
+        let sink = |entry: usize| {
+            let mut file: &File = &file;
+            move |number: usize, block: &mut Vec<u8>| {
+                cipher.encrypt((entry, number), block);
+                file.write_all(block)
+            }
+        };
         if let Some(reply) = reply {
-            index.push(copy_entry(REPLY, reply.as_bytes(), &file)?);
+            index.push(copy_entry(REPLY, reply.as_bytes(), sink(0))?);
         }
         for output in outputs {
             let source: File = self.own_file(&output.path, OFlags::RDONLY)?.0;
             let executable: bool = source.metadata()?.mode() & 0o100 != 0;
             let entry: ArchiveEntry =
-                copy_entry(&output.name, source.take(output.size + 1), &file)?;
+                copy_entry(&output.name, source.take(output.size + 1), sink(index.len()))?;
             if entry.size != output.size {
                 return Err(refused(&output.path, "was still being written after the reply"));
             }
             index.push(ArchiveEntry { executable, ..entry });
         }
-        let archive: Archive = Archive::finish(file, index)?;
+        let archive: Archive = Archive::finish(file, index, cipher.clone())?;
         let results: OwnedFd = self.directory(RESULTS)?;
         renameat(&results, UNFINISHED, &results, name)?;
         Ok(archive)
     }
 
     /// Opens the archive of a result.
-    pub fn result(&self, name: &str) -> io::Result<Archive> {
-        Archive::open(self.regular_file(&format!("{RESULTS}/{name}"), OFlags::RDONLY)?.0)
+    pub fn result(&self, name: &str, cipher: &Cipher) -> io::Result<Archive> {
+        let file: File = self.regular_file(&format!("{RESULTS}/{name}"), OFlags::RDONLY)?.0;
+        Archive::open(file, cipher.clone())
     }
 
     /// Postpones the deletion of a result whose term `keep` is over at `now`.

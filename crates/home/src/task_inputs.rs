@@ -20,7 +20,7 @@ use fleet_types::{
 
 use crate::{
     room::{Admitted, admit},
-    task_archive::{Archive, copy_entry},
+    task_archive::{Archive, Cipher, copy_entry},
 };
 
 /// Name of the directory, below the data directory.
@@ -137,14 +137,15 @@ impl TaskInputs {
             let file: File = File::options().read(true).write(true).open(&part)?;
             let check = |stated: &TaskFile| -> io::Result<ArchiveEntry> {
                 let entry: ArchiveEntry =
-                    copy_entry(&stated.name, (&file).take(stated.size_bytes), io::sink())?;
+                    copy_entry(&stated.name, (&file).take(stated.size_bytes), |_, _| Ok(()))?;
                 if entry.size != stated.size_bytes || entry.sha256 != stated.sha256 {
                     let why: String = format!("{:?} has another size or digest", stated.name);
                     return Err(io::Error::new(ErrorKind::InvalidData, why));
                 }
                 Ok(ArchiveEntry { executable: stated.executable, ..entry })
             };
-            Archive::finish(file.try_clone()?, files.iter().map(check).collect::<Result<_, _>>()?)?;
+            let entries: Vec<ArchiveEntry> = files.iter().map(check).collect::<Result<_, _>>()?;
+            Archive::finish(file.try_clone()?, entries, Cipher::default())?;
             file.sync_all()?;
             fs::rename(part, self.path(fleet, key))?;
         }
@@ -152,12 +153,12 @@ impl TaskInputs {
         self.root.ancestors().take(2).try_for_each(|parent| File::open(parent)?.sync_all())?;
         let file: File = File::open(self.path(fleet, key))?;
         file.set_modified(SystemTime::now())?;
-        Archive::open(file)
+        Archive::open(file, Cipher::default())
     }
 
     /// Opens an archive.
     pub fn open(&self, fleet: &FleetName, key: u64) -> io::Result<Archive> {
-        Archive::open(File::open(self.path(fleet, key))?)
+        Archive::open(File::open(self.path(fleet, key))?, Cipher::default())
     }
 
     /// Returns the keys of all archives.

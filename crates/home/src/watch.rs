@@ -219,12 +219,12 @@ impl State {
             // The parent reports any other directory that leaves.
             home.marks.needs_walk |= parent.is_empty() && event.intersects(LEAVING);
             if name.is_empty() || event.intersects(NAMES) {
-                home.marks.add_limited(parent, Mark::default());
+                home.marks.add_limited(parent.clone(), Mark::default());
             }
             if !name.is_empty() {
                 let slash: &[u8] = if parent.is_empty() { b"" } else { b"/" };
                 let path = [&**parent, slash, name].concat();
-                home.marks.add_limited(&path, mark);
+                home.marks.add_limited(path.as_slice(), mark);
                 if let Some(listener) = home.listener.take_if(|it| is_write(&path, mark, &it.skip))
                 {
                     (listener.tell)();

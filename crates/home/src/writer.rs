@@ -19,13 +19,13 @@ use rustix::{
 use crate::{
     StoreError,
     attributes::{self, Attributes, Kind},
-    blocks::next_data,
+    blocks::{next_data, to_usize},
     error::At,
     extended,
     room::{Admitted, Purpose, Room, on_disk},
     store::Work,
     tree::{PATH_BYTES_MAX, Tree, split},
-    unsynced::Unsynced,
+    unsynced::{STEP_BYTES, Steps, Unsynced},
 };
 
 /// Name of a file that will replace one in the copy.
@@ -95,6 +95,7 @@ pub(crate) struct Writer {
     /// The file that was changed last.
     open: Option<(Vec<u8>, File)>,
     unsynced: Unsynced,
+    steps: Steps,
     /// True if the caller has had all changes admitted together.
     is_admitted: bool,
 }
@@ -102,7 +103,8 @@ pub(crate) struct Writer {
 impl Writer {
     /// Returns a writer of `tree`, which belongs to the agent with the Unix user id `uid`.
     pub(crate) fn new(tree: Tree, uid: u32) -> Self {
-        Self { tree, uid, open: None, unsynced: Unsynced::default(), is_admitted: false }
+        let (unsynced, steps) = (Unsynced::default(), Steps::default());
+        Self { tree, uid, open: None, unsynced, steps, is_admitted: false }
     }
 
     /// Returns a writer that asks for no room, because its changes must not end halfway.
@@ -146,6 +148,7 @@ impl Writer {
     fn close(&mut self) {
         if let Some((_, file)) = self.open.take() {
             self.unsynced.add_file(file);
+            self.steps.begin_file();
         }
     }
 
@@ -222,6 +225,7 @@ impl Writer {
                 file.write_all_at(&block.data, block.offset)?;
             }
         }
+        self.steps.add(data_bytes(change), || file.sync_data())?;
         change.extended.iter().try_for_each(|all| extended::write(&file, all))?;
         attributes::set(&file, self.uid, change.mode, change.modified_ns)?;
         self.open = Some((change.path.clone(), file));
@@ -303,7 +307,7 @@ pub(crate) fn copy_content(
     let size: u64 = about.len();
     let bytes: u64 = on_disk(size.min(about.blocks() * 512), 1);
     let _room: Option<Admitted> = purpose.map(|it| Room::of(to).admit(it, bytes)).transpose()?;
-    let mut offset = 0;
+    let (mut offset, mut steps) = (0, Steps::default());
     while offset < size {
         let data = next_data(from, offset, size)?;
         if data.is_empty() {
@@ -311,7 +315,11 @@ pub(crate) fn copy_content(
         }
         from.seek(io::SeekFrom::Start(data.start))?;
         to.seek(io::SeekFrom::Start(data.start))?;
-        io::copy(&mut io::Read::take(from, data.end - data.start), &mut to)?;
+        for start in data.clone().step_by(to_usize(STEP_BYTES)) {
+            let bytes: u64 = STEP_BYTES.min(data.end - start);
+            io::copy(&mut io::Read::take(from, bytes), &mut to)?;
+            steps.add(bytes, || to.sync_data())?;
+        }
         offset = data.end;
     }
     ftruncate(to, size)?;

@@ -10,8 +10,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use fleet_home::{task_folder::TaskFolders, task_inputs::TaskInputs};
-use fleet_proto::v1::TaskFile;
+use fleet_home::{task_archive::Cipher, task_folder::TaskFolders, task_inputs::TaskInputs};
+use fleet_proto::{storage::TaskArchive, v1::TaskFile};
 use fleet_types::limits::{FLEET_TASK_INPUTS_BYTES_MAX, TASK_FILES_BYTES_MAX};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use sha2::{Digest, Sha256};
@@ -28,7 +28,8 @@ fn an_archive_keeps_its_format_and_notices_each_changed_byte() {
     let folders = TaskFolders::open(home.path()).unwrap();
     folders.write(TASK, "out/a/b", 0, b"\xff").unwrap();
     folders.make_executable(TASK, "out/a/b").unwrap();
-    let stored = folders.store_result("r", "hi", &folders.outputs(TASK).unwrap()).unwrap();
+    let outputs = folders.outputs(TASK).unwrap();
+    let stored = folders.store_result("r", &Cipher::default(), "hi", &outputs).unwrap();
     let digests = |data: &[u8]| {
         let digest = Sha256::digest(data);
         [format!("\x1a\x40{}\x22\x20", const_hex::encode(digest)).into_bytes(), digest.to_vec()]
@@ -42,15 +43,31 @@ fn an_archive_keeps_its_format_and_notices_each_changed_byte() {
         vec![0x28, 1, 0, 0, 0, 215],
     ]
     .concat();
-    let path = home.path().join(".tasks/results/r");
+    assert_stored(home.path(), &golden, &stored.describe(0));
+
+    let encrypted = folders.store_result("r", &cipher(), "hi", &outputs).unwrap();
+    assert_eq!(encrypted.describe(0), stored.describe(0));
+    for other in [Cipher::default(), Cipher::new(&[8; 32])] {
+        assert_eq!(folders.result("r", &other).unwrap_err().kind(), ErrorKind::InvalidData);
+    }
+    assert_stored(home.path(), include_bytes!("encrypted-result-1.bin"), &stored.describe(0));
+}
+
+fn cipher() -> Cipher {
+    Cipher::new(&[7; 32])
+}
+
+/// Checks that the result `r` has these bytes, and that no other bytes pass for it.
+fn assert_stored(home: &Path, golden: &[u8], described: &TaskArchive) {
+    let path = home.join(".tasks/results/r");
     assert_eq!(fs::read(&path).unwrap(), golden);
     let read = || -> std::io::Result<Vec<u8>> {
-        let archive = folders.result("r")?.verified(&stored.describe(0))?;
+        let archive = TaskFolders::open(home)?.result("r", &cipher())?.verified(described)?;
         Ok([archive.read("", 1)?, archive.read("a/b", 0)?].concat())
     };
     assert_eq!(read().unwrap(), b"i\xff");
     for position in 0..golden.len() {
-        let mut flipped = golden.clone();
+        let mut flipped = golden.to_vec();
         flipped[position] ^= 1;
         for changed in [&flipped[..], &golden[..position]] {
             fs::remove_file(&path).unwrap();
@@ -94,17 +111,19 @@ fn results_have_a_limit_and_expire() {
     let folders = TaskFolders::open(home.path()).unwrap();
     folders.write(TASK, "out/a", 0, b"").unwrap();
     folders.write(TASK, "out/a", TASK_FILES_BYTES_MAX, b"x").unwrap();
-    assert!(folders.store_result("r", "", &folders.outputs(TASK).unwrap()).is_err());
+    assert!(folders.store_result("r", &cipher(), "", &folders.outputs(TASK).unwrap()).is_err());
     for name in ["hour.3600", "week.604800"] {
-        folders.store_result(name, "", &[]).unwrap();
+        folders.store_result(name, &cipher(), "", &[]).unwrap();
     }
     folders.hold("hour.3600", Duration::from_secs(3_600), in_hours(5)).unwrap();
     folders.sweep(in_hours(6), TASK).unwrap();
-    folders.result("hour.3600").unwrap();
+    folders.result("hour.3600", &cipher()).unwrap();
     folders.sweep(in_hours(48), TASK).unwrap();
-    assert!(folders.result("hour.3600").is_err() && folders.read(TASK, "out/a").is_ok());
+    assert!(folders.result("hour.3600", &cipher()).is_err() && folders.read(TASK, "out/a").is_ok());
     folders.sweep(in_hours(48), "").unwrap();
-    assert!(folders.result("week.604800").is_ok() && folders.read(TASK, "out/a").is_err());
+    assert!(
+        folders.result("week.604800", &cipher()).is_ok() && folders.read(TASK, "out/a").is_err()
+    );
 }
 
 #[test]

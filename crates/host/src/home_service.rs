@@ -23,13 +23,14 @@ use fleet_proto::{
     convert::host::parse_agent,
     error::status,
     home::{
-        Change, ConfirmCopiesRequest, ConfirmCopiesResponse, RestingCopy, SyncEnd, SyncRequest,
-        SyncResponse, SyncStart, UpdateCopyRequest, UpdateCopyResponse,
-        home_copy_service_server::HomeCopyService, sync_request::Part,
+        Change, ConfirmCopiesRequest, ConfirmCopiesResponse, FetchBuildRequest, FetchBuildResponse,
+        RestingCopy, SyncEnd, SyncRequest, SyncResponse, SyncStart, UpdateCopyRequest,
+        UpdateCopyResponse, home_copy_service_server::HomeCopyService, sync_request::Part,
     },
 };
-use fleet_runtime::held_back;
+use fleet_runtime::{held_back, shares::apart};
 use fleet_types::{AgentId, NodeId, Principal, StateNumber, limits::HOME_AGE_MAX_S};
+use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use prost::Message;
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -44,13 +45,15 @@ use crate::{
         quiet::{Circumstances, Question, Quiet},
         served::Served,
         serving::{DOWNLOADED, Remembered, Serving},
-        turns::apart,
+        table::NodeHomes,
+        turns::{Party, Turn, Turns},
         writes::EarlyRound,
     },
     host::{Host, standstill::Standstill},
 };
 
-/// Messages of an answer that wait for the network.
+/// Messages of an answer that wait for the network. A longer answer may have to wait for its
+/// reader, and gives its turn up meanwhile.
 const MESSAGES_WAITING: usize = 4;
 /// Shortest pause between two awaited rounds that also compare a share of all files.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
@@ -85,6 +88,53 @@ struct Call {
     copy: Remembered,
     answers: Answers,
     runtime: Handle,
+    /// None while the call waits for another node.
+    turn: Option<Turn>,
+}
+
+/// The facts that decide on the turn of a call.
+struct Urgency<'a> {
+    homes: &'a NodeHomes,
+    start: &'a SyncStart,
+    run: Run,
+    party: Party,
+}
+
+impl<'a> Urgency<'a> {
+    fn of(host: &'a Host, agent: &AgentId, start: &'a SyncStart, reader: NodeId) -> Self {
+        let run: Run = (agent.clone(), start.generation);
+        Self { homes: host.homes(), start, run, party: (agent.fleet.clone(), reader) }
+    }
+
+    fn turns(&self) -> &'a Turns {
+        let Serving { rounds, first_rounds, .. } = &self.homes.serving;
+        if self.start.is_first || is_for_history(self.start) { first_rounds } else { rounds }
+    }
+
+    /// Returns once somebody waits for the call.
+    async fn awaited(&self) {
+        let is_history: bool = is_for_history(self.start);
+        while !self.start.inherits && (is_history || !self.homes.demands.is_awaited(&self.run)) {
+            tokio::time::sleep(AWAITED_POLL).await;
+        }
+    }
+
+    /// Sends a message, and holds no `turn` while it waits for the leader or the reader.
+    async fn hand_over(
+        &self,
+        turn: &mut Option<Turn>,
+        answers: &Answers,
+        response: SyncResponse,
+    ) -> io::Result<()> {
+        let send = async {
+            // A former keeper could otherwise hold a call open, and read later changes.
+            if !self.homes.serving.is_named(&self.run.0, self.party.1).await {
+                return Err(io::Error::other("the permission to read this HOME has ended"));
+            }
+            answers.send(Ok(response)).await.map_err(io::Error::other)
+        };
+        self.turns().wait_without(turn, &self.party, self.awaited(), send).await
+    }
 }
 
 fn not_read(why: impl ToString) -> Status {
@@ -107,14 +157,20 @@ fn circumstances_of(host: &Host, agent: &AgentId) -> Circumstances {
     Circumstances { rest, home, copy: homes.copy(agent).map(|it| it.label), used_at_ms }
 }
 
-/// Returns whether the first copy of an agent should wait for the agent's first start.
+/// Returns whether the first copy of an agent should wait for the agent's first start, or with an
+/// empty HOME for the starts of many other agents. This blocks.
 ///
 /// An agent without a copy survives a loss only while it is younger than the allowed age of a copy.
 fn awaits_first_start(host: &Host, agent: &AgentId) -> bool {
+    let is_empty =
+        || host.homes().of(agent).home().read_dir().is_ok_and(|mut it| it.next().is_none());
     host.assigned(agent).is_some_and(|it| {
+        let [home, copy] = host.homes().standings(agent, it.uid);
+        let has_no_round: bool = host.homes().numbers.last(agent, it.generation).round == 0;
         let is_new = it.home_source.is_none()
             && !it.expects_home
-            && host.homes().standings(agent, it.uid).iter().all(Option::is_none);
+            && copy.is_none()
+            && (home.is_none() || has_no_round && host.has_long_start_queue() && is_empty());
         it.run && is_new && age_max(&it).is_some_and(|age| age.as_secs() >= HOME_AGE_MAX_S.into())
     })
 }
@@ -171,24 +227,20 @@ fn pack(response: &SyncResponse) -> SyncResponse {
 
 impl Call {
     /// Waits for a turn, and answers the call.
-    async fn answer_in_turn(self) {
-        let homes = self.host.homes().clone();
-        let run: Run = (self.agent.clone(), self.start.generation);
-        let (is_arrival, is_history) = (self.start.inherits, is_for_history(&self.start));
-        let is_awaited = || is_arrival || !is_history && homes.demands.is_awaited(&run);
-        let awaited = async {
-            while !is_awaited() {
-                tokio::time::sleep(AWAITED_POLL).await;
-            }
-        };
-        let Serving { rounds, first_rounds, .. } = &homes.serving;
-        let turns = if self.start.is_first || is_history { first_rounds } else { rounds };
-        let party = (self.agent.fleet.clone(), self.reader);
-        turns.run(party, awaited, move || self.answer()).await;
+    async fn answer_in_turn(mut self) {
+        let urgency = Urgency::of(&self.host, &self.agent, &self.start, self.reader);
+        let turn: Turn = urgency.turns().take(urgency.party.clone(), urgency.awaited()).await;
+        self.turn = Some(turn);
+        let answers: Answers = self.answers.clone();
+        if let Ok(last) = apart(move || self.answer()).await {
+            // This fails if the caller has gone, who then calls again.
+            let _ = answers.send(last).await;
+        }
     }
 
-    /// Sends the difference, and remembers what the copy has then. This blocks.
-    fn answer(mut self) {
+    /// Sends the difference, and remembers what the copy has then. Returns the last message. This
+    /// blocks.
+    fn answer(mut self) -> Result<SyncResponse, Status> {
         self.copy.early_round = None;
         self.copy.quiet = None;
         let sent: Result<SyncResponse, Status> =
@@ -196,13 +248,19 @@ impl Call {
         let last = sent.inspect_err(|status| {
             tracing::debug!(agent = %self.agent, reader = self.reader.0, %status, "a HOME is not copied");
         });
+        // The agent has moved to the caller, so no further round follows.
+        let has_left: bool = self.start.inherits
+            && last.as_ref().is_ok_and(|it| it.end.is_some_and(|end| end.r#final));
         // A failed round leaves the index as it was, so that the next one need not read everything.
         // The index of an earlier state would replace that of the caller's copy.
-        if self.copy.base != 0 && self.start.point.is_empty() {
+        if self.copy.base != 0 && self.start.point.is_empty() && !has_left {
             self.host.homes().serving.remember(&self.agent, self.reader, self.copy);
+        } else {
+            // Dropping a large index takes long.
+            let index: Index = self.copy.index;
+            apart(move || drop(index));
         }
-        // This fails if the caller has gone, who then calls again.
-        let _ = self.answers.blocking_send(last);
+        last
     }
 
     /// Sends the HOME that this node has downloaded for the caller, and returns the last message.
@@ -408,9 +466,14 @@ impl Call {
             self.copy.swept = Some(Instant::now());
         }
         source.watcher = watcher.as_ref();
-        // An agent that waits for its start gets its HOME in any case.
-        source.memory =
-            (is_home && !self.start.inherits).then_some((&serving.memory, &agent.fleet));
+        source.write_back = fleet_process::start_write_back;
+        if is_home && !self.start.inherits {
+            source.memory = Some((&serving.memory, &agent.fleet));
+        } else if self.start.base == 0 {
+            // A pool has the index of any other base already.
+            source.memory = Some((&serving.transfer_memory, &agent.fleet));
+            source.limits.index_bytes = u64::MAX;
+        }
         source.reader = self.copy.abilities;
         // Later rounds read only files that have changed.
         if is_home && (self.copy.base == 0 || host.homes().is_home_damaged(agent)) {
@@ -419,19 +482,15 @@ impl Call {
         let stopping = Pacing::stopping(&source.limits);
         let standstill = Standstill::new(host, agent, stopping).for_answers_of(&run);
         let freezer = may_run.then_some(&standstill as &dyn fleet_home::Freezer);
+        let urgency = Urgency::of(host, agent, &self.start, reader);
+        let (runtime, answers, turn) = (&self.runtime, &self.answers, &mut self.turn);
         let mut sent = 0;
         let mut send = |changes: Vec<Change>| {
-            // A former keeper could otherwise hold a call open, and read later changes.
-            if !serving.readers.includes(agent, self.reader)
-                && !self.runtime.block_on(serving.is_named(agent, self.reader))
-            {
-                return Err(io::Error::other("the permission to read this HOME has ended"));
-            }
             let response = pack(&SyncResponse { changes, ..SyncResponse::default() });
             let bytes = u64::try_from(response.packed.len()).unwrap_or(u64::MAX);
-            serving.pace(sent, bytes);
+            serving.pace(&agent.fleet, sent, bytes);
             sent += bytes;
-            self.answers.blocking_send(Ok(response)).map_err(io::Error::other)
+            runtime.block_on(urgency.hand_over(turn, answers, response))
         };
         let round = source.sync(&mut self.copy.index, freezer, &mut send);
         match &round {
@@ -516,6 +575,7 @@ impl HomeCopyService for HomeService {
             copy,
             answers,
             runtime: Handle::current(),
+            turn: None,
         };
         fleet_runtime::spawn(async move {
             let _alone = alone;
@@ -524,6 +584,17 @@ impl HomeCopyService for HomeService {
             }
         });
         Ok(Response::new(ReceiverStream::new(responses)))
+    }
+
+    type FetchBuildStream = BoxStream<'static, Result<FetchBuildResponse, Status>>;
+
+    async fn fetch_build(
+        &self,
+        request: Request<FetchBuildRequest>,
+    ) -> Result<Response<Self::FetchBuildStream>, Status> {
+        reader_of(&request)?;
+        let parts = ReceiverStream::new(self.host.send_build(&request.get_ref().name)?);
+        Ok(Response::new(parts.map_ok(|part| FetchBuildResponse { data: part.data }).boxed()))
     }
 
     async fn update_copy(

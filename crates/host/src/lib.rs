@@ -60,6 +60,7 @@ pub mod service;
 
 pub use access::{
     Answers, Attempts, Connection, CopyBarrier, KeyHolder, Logs, Running, TcpClient, TcpLink,
+    test_guests,
 };
 pub use agent::{
     bot_tests,

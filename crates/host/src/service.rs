@@ -10,9 +10,9 @@ use fleet_proto::{
         CheckRepositoryRequest, CheckRepositoryResponse, DownloadHomeRequest, DownloadHomeResponse,
         DropBackupFilesRequest, DropBackupFilesResponse, ExportHomeRequest, ExportHomeResponse,
         ImportHomeRequest, ImportHomeResponse, ListPointsRequest, ListPointsResponse, Observation,
-        Pace, RestorePointRequest, RestorePointResponse, SyncHomesRequest, SyncHomesResponse,
-        TidyHomeRequest, TidyHomeResponse, WatchObservedRequest, WatchObservedResponse,
-        agent_host_service_server::AgentHostService,
+        Pace, RestorePointRequest, RestorePointResponse, SyncBuildsRequest, SyncBuildsResponse,
+        SyncHomesRequest, SyncHomesResponse, TidyHomeRequest, TidyHomeResponse,
+        WatchObservedRequest, WatchObservedResponse, agent_host_service_server::AgentHostService,
     },
 };
 use fleet_types::{Epoch, NodeId, PortBlock, Principal};
@@ -44,13 +44,16 @@ pub struct Service {
     runtime: Handle,
     /// Keeps the orders for copies in sequence, even if a caller hangs up.
     syncing: Arc<Mutex<()>>,
+    /// Does the same for the orders for builds.
+    syncing_builds: Arc<Mutex<()>>,
 }
 
 impl Service {
     /// Serves `host`. Call this in the async runtime that runs the agents' tasks. Every request
     /// must carry a [`Principal`].
     pub fn new(host: Host) -> Self {
-        Self { host, runtime: Handle::current(), syncing: Arc::default() }
+        let (syncing, syncing_builds) = Default::default();
+        Self { host, runtime: Handle::current(), syncing, syncing_builds }
     }
 }
 
@@ -70,7 +73,7 @@ pub fn refused(error: &AssignError) -> Status {
         AssignError::Late => (Code::Aborted, "LATE"),
         AssignError::Malformed(_) => (Code::InvalidArgument, "MALFORMED"),
         AssignError::Busy(_) => (Code::Unavailable, "AGENT_BEHIND"),
-        AssignError::Ledger(_) => (Code::Unavailable, "LEDGER_FAILED"),
+        AssignError::Ledger(_) | AssignError::OldHomes(_) => (Code::Unavailable, "LEDGER_FAILED"),
         AssignError::Group(_) | AssignError::PortFilter(_) => {
             (Code::Unavailable, "CONTROL_GROUP_FAILED")
         }
@@ -199,6 +202,18 @@ impl AgentHostService for Service {
             .spawn_blocking(sync)
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(synced.map_err(|e| refused(&e))?))
+    }
+
+    async fn sync_builds(
+        &self,
+        request: Request<SyncBuildsRequest>,
+    ) -> Result<Response<SyncBuildsResponse>, Status> {
+        from_nodes_only(&request)?;
+        // A disk that hangs must not collect a thread for each call.
+        let turn: OwnedMutexGuard<()> = self.syncing_builds.clone().lock_owned().await;
+        let (host, request) = (self.host.clone(), request.into_inner());
+        let synced = blocking(&self.runtime, move || (host.sync_builds(request), turn).0).await?;
         Ok(Response::new(synced.map_err(|e| refused(&e))?))
     }
 

@@ -1,10 +1,13 @@
 //! Everything that the HTTP listeners need from their node.
 
-use std::{net::SocketAddrV4, sync::Arc};
+use std::{collections::BTreeMap, net::SocketAddrV4, sync::Arc};
 
 use fleet_core::model::{Price, TokenCounts};
 use fleet_proto::{
-    host::{Addressee, HoldCallResponse, TellOutcomeRequest, guest_protection::Kind},
+    host::{
+        Addressee, HoldCallResponse, TellOutcomeRequest, TellOutcomeResponse,
+        guest_protection::Kind,
+    },
     storage::StoredCall,
     v1::{Bot, Member, SearchKnowledgeResponse},
 };
@@ -68,11 +71,11 @@ pub trait Backend: Send + Sync {
         only_if_running: bool,
     ) -> Result<Box<dyn Connection>, Status>;
 
-    /// Connects to the first port of the agent behind a model route.
+    /// Connects to the first port of the agent behind a model route, and returns that port, too.
     ///
     /// # Errors
     /// If there is no such agent, or if the agent cannot be reached now.
-    async fn open_route(&self, id: &AgentId) -> Result<Box<dyn Connection>, Status>;
+    async fn open_route(&self, id: &AgentId) -> Result<(Box<dyn Connection>, u32), Status>;
 
     /// Connects the agent that calls from `client` to one of its allowed hosts.
     ///
@@ -105,6 +108,12 @@ pub trait Backend: Send + Sync {
     /// Stores a bot's list of tools in its HOME.
     async fn keep_tools(&self, id: &AgentId, list: Vec<u8>);
 
+    /// Notes in a bot's HOME that the conversation with this `mark` has a session with a server of
+    /// tools. Returns whether the conversation may have had one before, also on a former node.
+    async fn note_tool_session(&self, _id: &AgentId, _mark: &str) -> bool {
+        false
+    }
+
     /// Begins a bot's call of a tool. A planned stop of the bot waits while the result exists.
     fn begin_tool_call(&self, _id: &AgentId) -> Option<Box<dyn Send>> {
         None
@@ -131,7 +140,11 @@ pub trait Backend: Send + Sync {
     ///
     /// # Errors
     /// If the bot cannot write in the conversation, now or at all.
-    async fn resume(&self, id: &AgentId, note: TellOutcomeRequest) -> Result<(), Status>;
+    async fn resume(
+        &self,
+        id: &AgentId,
+        note: TellOutcomeRequest,
+    ) -> Result<TellOutcomeResponse, Status>;
 
     /// Records an opt-out or the end of a link, so that no older HOME of a bot undoes it.
     ///
@@ -150,6 +163,16 @@ pub trait Backend: Send + Sync {
 
     /// Records that a tool has given a test a result that is no error.
     fn note_test_success(&self, conversation: &str, tool: &str);
+
+    /// Returns the guest as whom an operator or a test speaks in a conversation; none for others.
+    fn test_guest(&self, _conversation: &str) -> Option<String> {
+        None
+    }
+
+    /// Returns the test that each bot is answering, like "test 1 of 2", by `fleet/agent`.
+    fn running_tests(&self) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
 
     /// Lets the node read soon which guests of a bot wait.
     fn probe_soon(&self, id: &AgentId);

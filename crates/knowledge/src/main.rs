@@ -53,7 +53,7 @@ enum Request {
     #[serde(rename = "delete_knowledge")]
     Delete { file: String },
     #[serde(rename = "search_knowledge")]
-    Search { query: String, meaning: Option<Meaning> },
+    Search { query: String, meaning: Option<Meaning>, context_tokens: Option<usize> },
     #[serde(rename = "list_unembedded")]
     ListUnembedded { embedder: Embedder },
     #[serde(rename = "put_vectors")]
@@ -119,8 +119,8 @@ fn answer() -> Result<Value> {
             let erased = store.delete(&file)?;
             json!({"erased": erased, "coverage": vectors::coverage(&store.open()?, None)?})
         }
-        Request::Search { query, meaning } => {
-            json!(search::run(&store.open()?, &query, meaning.as_ref())?)
+        Request::Search { query, meaning, context_tokens } => {
+            json!(search::run(&store.open()?, &query, meaning.as_ref(), context_tokens)?)
         }
         Request::ListUnembedded { embedder } => {
             let database = store.open()?;

@@ -77,18 +77,24 @@ fn joined(by_words: &Scores, by_meaning: &Scores) -> Scores {
     sums
 }
 
-/// Returns all passages, if they fit into one result.
-fn whole_text(database: &Connection, count: u32) -> Result<Option<Vec<Found>>> {
+/// Returns the bytes that fill a quarter of a model's context, so that a turn can search again.
+fn room_in(context_tokens: usize) -> usize {
+    // A price list takes one token for 2.5 bytes.
+    context_tokens / 8 * 5
+}
+
+/// Returns all passages, if they fit into one result with this much room.
+fn whole_text(database: &Connection, count: u32, room: usize) -> Result<Option<Vec<Found>>> {
     if count as usize > WHOLE_BYTES_MAX / FRAME_BYTES {
         return Ok(None);
     }
     let all =
         store::passages(database, &format!("file_id NOT IN ({OUTDATED})"), [], count as usize)?;
     let bytes: usize = all.iter().map(|it| it.bytes() + FRAME_BYTES).sum();
-    Ok((bytes <= WHOLE_BYTES_MAX).then_some(all))
+    Ok((bytes <= WHOLE_BYTES_MAX.min(room)).then_some(all))
 }
 
-fn list_files(files: &[StoredFile]) -> String {
+fn list_files(files: &[StoredFile], room: usize) -> String {
     let mut bytes = 0;
     let names = files.iter().map(|it| match it.language.as_str() {
         "" => it.file.clone(),
@@ -96,7 +102,7 @@ fn list_files(files: &[StoredFile]) -> String {
     });
     let mut names = Vec::from_iter(names.take_while(|it| {
         bytes += it.len();
-        bytes <= FILE_LIST_BYTES_MAX
+        bytes <= FILE_LIST_BYTES_MAX.min(room / 8)
     }));
     let rest = &files[names.len()..];
     if !rest.is_empty() {
@@ -126,7 +132,9 @@ pub(crate) fn run(
     database: &Connection,
     query: &str,
     meaning: Option<&Meaning>,
+    context_tokens: Option<usize>,
 ) -> Result<Outcome> {
+    let room: usize = context_tokens.map_or(usize::MAX, room_in);
     let (outdated, files): (Vec<StoredFile>, Vec<StoredFile>) =
         store::files(database)?.into_iter().partition(|it| it.outdated);
     let count_in = |files: &[StoredFile]| -> u32 { files.iter().map(|it| it.passages).sum() };
@@ -149,11 +157,12 @@ pub(crate) fn run(
     }
     let mut bytes = 0;
     passages.retain(|it| {
+        let is_best: bool = bytes == 0;
         bytes += it.bytes();
-        bytes <= RESULT_BYTES_MAX
+        is_best || bytes <= RESULT_BYTES_MAX.min(room)
     });
     let total = matches.len() + passages.iter().filter(|it| !matches.contains_key(&it.id)).count();
-    let whole = whole_text(database, count)?;
+    let whole = whole_text(database, count, room)?;
     let advice = match passages.len() {
         _ if whole.is_some() => "This is the whole text of the files.".into(),
         0 => "Nothing is found. Try other words, in the language of the files.".into(),
@@ -169,6 +178,6 @@ pub(crate) fn run(
     });
     let legend = String::from_iter(marks.map(|it| it.1));
     let lack: String = if outdated.is_empty() { String::new() } else { format!(" {UNAVAILABLE}") };
-    let note = format!("{advice}{legend}{lack}\nThe files: {}", list_files(&files));
+    let note = format!("{advice}{legend}{lack}\nThe files: {}", list_files(&files, room));
     Ok(Outcome { passages, other_passages, total, note, coverage })
 }

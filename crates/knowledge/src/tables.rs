@@ -16,7 +16,7 @@ use std::{
 
 use anyhow::Result;
 
-use self::headings::{Verdict, has_digits, has_twins, is_parted, joined, judge, shape};
+use self::headings::{Verdict, has_digits, has_twins, is_centred, is_parted, joined, judge, shape};
 use crate::passages::{Document, HEADING_LETTERS_MAX, one_line};
 
 /// Number of rows that tell the separator and the headings.
@@ -25,6 +25,12 @@ const SAMPLE_ROWS: usize = 30;
 const TITLE_ROWS_MAX: usize = 6;
 const SIDE_BY_SIDE: &str = "values have no headings, because a heading repeats or a column is \
                             empty: stack tables that stand side by side";
+const CENTRED: &str = "values have no headings, because a heading stands above several columns \
+                       and does not show which: give each column its whole heading";
+const SECOND_TABLE: &str = "values below a title have no headings, because they may be another \
+                            table: repeat the headings below the title";
+const RAGGED: &str = "rows with more cells than the headings have no headings: put each value \
+                      that contains the separator in quotes, first in";
 
 #[derive(Clone)]
 pub(crate) struct Cell {
@@ -53,12 +59,17 @@ pub(crate) struct Row {
     /// The cells that have a text, in the order of their columns.
     pub(crate) cells: Vec<Cell>,
     pub(crate) follows_gap: bool,
+    /// Number of cells, with the empty ones, if only separators in a text tell them apart.
+    pub(crate) width: Option<usize>,
 }
 
 impl Row {
     pub(crate) fn of(place: String, texts: impl IntoIterator<Item = String>) -> Self {
         let cells = texts.into_iter().enumerate().map(|(column, it)| Cell::new(column, &it));
-        Self { place, cells: cells.filter(|it| !it.text.is_empty()).collect(), follows_gap: false }
+        let mut cells: Vec<Cell> = cells.collect();
+        let width: Option<usize> = Some(cells.len());
+        cells.retain(|it| !it.text.is_empty());
+        Self { place, cells, follows_gap: false, width }
     }
 
     /// Returns the cells that share a column with a cell of another row.
@@ -84,6 +95,10 @@ struct Table {
     sections: Vec<(u8, String)>,
     /// Number of sections that no row with values has followed yet.
     fresh_sections: usize,
+    /// Number of rows with values that have had a section since the headings.
+    rows_in_sections: usize,
+    /// Number of rows with more cells than the headings.
+    ragged_rows: usize,
     headings: Row,
     /// The shapes of the numbers below the headings, by column.
     shapes: HashSet<(usize, String)>,
@@ -194,6 +209,13 @@ impl Table {
             self.headings = Row::default();
             self.sections.drain(..self.sections.len() - self.fresh_sections);
         }
+        // A table with sections has one from its first row on, so this title may begin another.
+        let is_late: bool =
+            self.fresh_sections > 0 && self.widest > 0 && self.rows_in_sections == 0;
+        if is_late && (self.follows_gap || is_foreign) && !self.headings.cells.is_empty() {
+            self.headings = Row::default();
+            document.warn(SECOND_TABLE);
+        }
         let resumes: bool = row.follows_gap && self.widest > 0 && self.fresh_sections == 0;
         if resumes && !self.headings.cells.is_empty() {
             self.headings = Row::default();
@@ -221,8 +243,18 @@ impl Table {
             document.warn("a table has no clear headings, so its values stand without them");
         }
         self.widest = self.widest.max(row.cells.len());
+        self.rows_in_sections += usize::from(!self.sections.is_empty());
         self.fresh_sections = 0;
         self.follows_gap = false;
+        // A separator in a value, such as a decimal comma, moves the later values one column on.
+        let width: Option<usize> = self.headings.width.filter(|_| !self.headings.cells.is_empty());
+        if row.cells.last().zip(width).is_some_and(|(last, width)| last.columns.0 >= width) {
+            self.ragged_rows += 1;
+            if self.ragged_rows == 1 {
+                document.warn(&format!("{RAGGED} {}", row.place));
+            }
+            return self.add(document, row, &Row::default());
+        }
         self.add(document, row, &self.headings)
     }
 }
@@ -251,8 +283,8 @@ pub(crate) fn add_rows(document: &mut Document, rows: impl IntoIterator<Item = R
             Verdict::Headings => {
                 let is_double = has_twins(&headings) || is_parted(&headings, &below[depth..]);
                 table.begin(headings);
-                if is_double {
-                    document.warn(SIDE_BY_SIDE);
+                if is_double || depth > 0 && is_centred(&row, below) {
+                    document.warn(if is_double { SIDE_BY_SIDE } else { CENTRED });
                     table.widest = take(&mut table.headings).cells.len();
                     table.is_double = true;
                 }

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, io::Cursor, mem::take};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use zip::ZipArchive;
 
 use crate::{
@@ -15,6 +15,11 @@ use crate::{
 };
 
 const NO_DOCX: &str = "is no DOCX, or has a password: save it again without one";
+/// Only a program that lays the pages out knows which text lies under a drawing.
+const COVERED: &str = "has a picture or a shape in front of its text: save it as PDF, or let the \
+    text wrap around that drawing";
+/// A lower or narrower drawing covers no letter. This is 4 points, in the unit of drawings.
+const COVER_UNITS_MIN: u64 = 50_800;
 /// A table of Word has no more columns.
 const COLUMNS_MAX: usize = 63;
 /// Limits the chain of a style's parents, which could be a circle.
@@ -62,6 +67,19 @@ fn fill_of(settings: &Element) -> Option<Color> {
 fn descendants<'a>(parent: &'a Element, name: &str) -> Vec<&'a Element> {
     let find = |it: &'a Element| if it.name == name { vec![it] } else { descendants(it, name) };
     parent.children.iter().flat_map(find).collect()
+}
+
+/// Returns whether a paragraph or a row has an opaque drawing that floats in front of the text.
+fn has_cover(element: &Element) -> bool {
+    descendants(element, "anchor").into_iter().any(|anchor| {
+        let size = |name| anchor.child("extent")?.number::<u64>(name);
+        let is_filled = |it: &&Element| it.child("noFill").is_none();
+        !anchor.is_set("behindDoc")
+            && anchor.child("wrapNone").is_some()
+            && size("cx").min(size("cy")) >= Some(COVER_UNITS_MIN)
+            && (descendants(anchor, "spPr").iter().any(is_filled)
+                || !descendants(anchor, "blip").is_empty())
+    })
 }
 
 impl Reader {
@@ -241,7 +259,11 @@ pub(crate) fn add(document: &mut Document, bytes: &[u8]) -> Result<()> {
             reader.links = relations(&mut archive, name)?;
             document.add_heading("", 0, "")?;
             let source = part(&mut archive, name).context(NO_DOCX)?;
-            walk(source, &["style", "p", "tr"], |it| reader.read(it, document))?;
+            walk(source, &["style", "p", "tr"], |it| {
+                // The drawings of a header or a footer lie behind the text of the page.
+                ensure!(kind != "word/document" || !has_cover(&it), COVERED);
+                reader.read(it, document)
+            })?;
         }
     }
     Ok(())

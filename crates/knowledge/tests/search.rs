@@ -98,6 +98,24 @@ impl Home {
 }
 
 #[test]
+fn a_small_context_gets_the_best_rows_in_place_of_the_whole_text() {
+    let home = Home::new();
+    let rows = String::from_iter((0..120).map(|it| format!("Tea {it};{it}.50\n")));
+    home.put("prices.csv", &format!("Product;Price\n{rows}"));
+    home.put("story.txt", &"A long story about coffee. ".repeat(50));
+    let search = |query: &str, tokens: u32| {
+        home.ask(&json!({"op": "search_knowledge", "query": query, "context_tokens": tokens}))
+    };
+    assert!(search("tea 77", 32_768)["note"].as_str().unwrap().contains("the whole text"));
+    let found = search("tea 77", 2_048);
+    assert_eq!(texts(&found["passages"])[0], "Product: Tea 77 | Price: 77.50");
+    assert!(texts(&found["other_passages"]).is_empty());
+    assert!(found["note"].as_str().unwrap().starts_with("These are 12 of 120"), "{found}");
+    assert!((3..8).contains(&texts(&search("tea", 512)["passages"]).len()));
+    assert_eq!(texts(&search("coffee", 512)["passages"]).len(), 1, "the best passage stays");
+}
+
+#[test]
 fn a_search_finds_other_forms_of_a_word() {
     let cases = [
         ("Saft", "Johannisbeersaft"),
@@ -243,6 +261,7 @@ fn the_index_of_an_earlier_release_works_and_asks_for_its_files_again() {
 fn a_file_leaves_the_search_if_the_last_release_has_doubted_it() {
     for (warning, is_found) in [
         ("hidden sheets are left out", true),
+        ("conditional formats do not apply, so check the cells that they change", false),
         ("white texts that the bot reads, so delete any that are secret: 1", false),
         ("numbers lack their formats, and hidden rows and columns are read", false),
         ("a heading repeats: if tables stand side by side, stack them", false),
@@ -254,6 +273,10 @@ fn a_file_leaves_the_search_if_the_last_release_has_doubted_it() {
         database.execute("UPDATE files SET warning = ?", [warning]).unwrap();
         assert_eq!(home.search("Saft").to_string().contains("Apfelsaft"), is_found, "{warning}");
     }
+    let home = Home::with_index("vectors");
+    let database = rusqlite::Connection::open(home.index()).unwrap();
+    database.execute("UPDATE files SET file = file || '.PDF'", []).unwrap();
+    assert!(!home.search("Saft").to_string().contains("Apfelsaft"));
 }
 
 /// Release 0.6.0 has replaced `laden.txt` in this index, as after a failover during an upgrade.

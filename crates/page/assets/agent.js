@@ -3,7 +3,7 @@
 
 import { cluster } from "./cluster.js";
 import { command, count, duration, element, facts, refill, section, since, size } from "./dom.js";
-import { eventList, lookOf, nodeLink, problemList, square, takeoverChart } from "./parts.js";
+import { historyList, lookOf, nodeLink, problemList, square, takeoverChart } from "./parts.js";
 import { linkButton } from "./screen.js";
 import { may, read } from "./server.js";
 
@@ -93,7 +93,7 @@ export function agentScreen(name) {
     const details = await read("agent", resource);
     message = details.agent.stateMessage;
     refill(known, factsOf(details));
-    refill(history, eventList(details.events));
+    refill(history, historyList(details.history, `--agent ${name}`));
     const lines = (await text) || "The log is empty.";
     const isAtEnd = log.scrollTop + log.clientHeight >= log.scrollHeight - 4;
     refill(log, lines);

@@ -1,4 +1,4 @@
-// Lists the tasks that wait for an approval, and shows one of them with the buttons that decide.
+// Lists the open and the decided requests, and shows one of them with the buttons that decide.
 //
 // The list has no such buttons, because a new row could move another request under the finger.
 
@@ -13,6 +13,9 @@ import { call, change, may, pause } from "./server.js";
 /** @import { Child } from "./dom.js" */
 
 const LISTED_MAX = 50;
+const DECIDED_MAX = 5;
+// A row has the values that begin within this many characters of the arguments.
+const SUMMARY_MAX = 100;
 // Longest wait for the name of a guest, before the screen shows only the id.
 const NAMING_MS = 1000;
 // Deeper values stay at this indent, so that they keep room on a phone.
@@ -34,7 +37,7 @@ const ENDS = {
   ],
   REASON_OUTCOME_UNKNOWN: [
     "Approved, but the outcome is unknown",
-    "The call may have arrived. Look in the shop's own records before you do it by hand.",
+    "The shop may have done this. Look in the shop's own records before you do it by hand.",
   ],
 };
 
@@ -64,8 +67,24 @@ function laidOut(json) {
   });
 }
 
+/** @type {(json: string) => string} Returns the beginning of a JSON text, and cuts no number. */
+function summaryOf(json) {
+  let line = "";
+  for (const token of json.replace(/^\{|\}$/g, "").match(TOKEN) ?? []) {
+    if (line.length > SUMMARY_MAX) return `${line}…`;
+    line += token.length > SUMMARY_MAX ? "…" : token.replace(/^[,:]$/, "$& ");
+  }
+  return line;
+}
+
 /** @type {(task: Api.Task) => boolean} */
 const isHeld = (task) => task.state === "STATE_WAITING" && task.reason === "REASON_NEEDS_APPROVAL";
+
+/** @type {(task: Api.Task) => boolean} */
+const isUntold = (task) => Boolean(task.tool) && task.told === "TOLD_FAILED";
+
+/** @type {(reason: string) => string | undefined} Returns the heading for an end of a request. */
+export const endWords = (reason) => ENDS[reason]?.[0];
 
 /** @type {(task: Api.Task) => [look: string, heading: string, sentence: string]} */
 function standingOf(task) {
@@ -77,58 +96,126 @@ function standingOf(task) {
   return [isCancelled ? "stopped" : "parked", heading, sentence];
 }
 
+/** @type {(task: Api.Task) => Promise<string>} Returns the name that the guest has chosen, if any. */
+async function nameOfGuest({ agent, toolCall }) {
+  if (!toolCall?.guest || !may("ListConversations")) return "";
+  const request = { name: agent, guest: toolCall.guest, pageSize: 10 };
+  const { conversations } = await call("ConversationService/ListConversations", request);
+  // The name of a group is its title.
+  return conversations.find((it) => !it.isGroup)?.guestName.trim() ?? "";
+}
+
+/** @type {(task: Api.Task, guestName?: string) => HTMLElement} */
+function requestRow(task, guestName) {
+  const { name, title, agent, createTime, toolCall, equalTask } = task;
+  const [look, heading] = standingOf(task);
+  // Guests choose their names, so the id stays beside the name.
+  const guest = toolCall?.guest ? [guestName, labelOf(toolCall.guest)].filter(Boolean) : [];
+  return element("a.entry", { href: `#${name}` },
+    square(isUntold(task) ? "unwell" : look),
+    element("div", element("b", element("bdi", revealed(title || "A task")), !isHeld(task) && `: ${heading}`),
+      toolCall && element("p", { dir: "ltr" }, element("bdo", { dir: "ltr" }, revealed(summaryOf(toolCall.arguments)))),
+      element("p.dim", guest.map((it = "") => [element("bdi", revealed(it)), " · "]), `${idOf(agent)} · ${moment(createTime)}`),
+      isHeld(task) && equalTask && element("p.bad", "The same request was approved before."),
+      isUntold(task) && element("p.bad", "Please tell the guest yourself.")));
+}
+
 /**
- * Returns the card with the open requests of a fleet or an agent, for a visitor who may decide.
+ * Returns the cards with the open and the decided requests of a fleet or an agent, for a visitor who may decide.
  * @param {string} resource
  */
 export function approvalList(resource) {
   const [, fleet, , recipient] = resource.split("/");
-  const rows = element("div");
-  const card = element("section", { hidden: "" }, element("h2", "Waiting for your approval"), rows);
+  const [openRows, decidedRows] = [element("div"), element("div")];
+  /** @type {Record<"open" | "decided", Api.ListTasksResponse | undefined>} */
+  const lists = { open: undefined, decided: undefined };
+  /** @type {string[]} The tokens of the pages of decided requests up to the shown one. */
+  const tokens = [];
+  /** @type {(change: () => unknown) => () => Promise<void>} */
+  const turning = (change) => async () => {
+    change();
+    // The next poll of the screen shows a failure.
+    await update().catch(() => {});
+  };
+  const newer = button("Newer", turning(() => tokens.pop()));
+  const older = button("Older", turning(() => tokens.push(lists.decided?.nextPageToken ?? "")));
+  const pages = element("div.actions", newer, older);
+  const open = element("section", { hidden: "" }, element("h2", "Waiting for your approval"), openRows);
+  const decided = element("section", { hidden: "" }, element("h2", "Decided requests"), decidedRows, pages);
+  /** @type {Map<string, string>} */
+  const names = new Map();
+  /** @type {(task: Api.Task) => string} */
+  const keyOf = ({ agent, toolCall }) => `${agent} ${toolCall?.guest}`;
   /** @type {(task: Api.Task) => HTMLElement} */
-  const row = ({ name, title, agent, createTime, toolCall }) => element("a.entry", { href: `#${name}` },
-    square("unwell"),
-    element("div", element("b", element("bdi", revealed(title || "A task"))),
-      element("p.dim", toolCall?.guest && [element("bdi", revealed(labelOf(toolCall.guest))), " · "],
-        `${idOf(agent)} · ${moment(createTime)}`)));
+  const row = (task) => requestRow(task, names.get(keyOf(task)));
+  const show = () => {
+    refill(openRows, lists.open?.tasks.map(row),
+      lists.open?.nextPageToken && element("p.dim", "Older requests follow once you have decided these."));
+    refill(decidedRows, lists.decided?.tasks.map(row));
+    open.hidden = !lists.open?.tasks.length;
+    decided.hidden = !lists.decided?.tasks.length && tokens.length === 0;
+    newer.hidden = tokens.length === 0;
+    older.hidden = !lists.decided?.nextPageToken;
+    pages.hidden = newer.hidden && older.hidden;
+  };
+  // A node runs only few readers of conversations at once, so the names come one by one.
+  const findNames = async () => {
+    for (const task of Object.values(lists).flatMap((it) => it?.tasks ?? [])) {
+      if (names.has(keyOf(task)) || !open.isConnected) continue;
+      names.set(keyOf(task), await nameOfGuest(task));
+      show();
+    }
+  };
+  /** @type {Promise<unknown> | undefined} */
+  let naming;
   const update = async () => {
     if (!may("ApproveTask")) return;
-    const request = { parent: `fleets/${fleet}`, recipient, needsApproval: true, pageSize: LISTED_MAX };
-    const { tasks, nextPageToken } = await call("TaskService/ListTasks", request);
-    refill(rows, tasks.map(row), nextPageToken && element("p.dim", "Older requests follow once you have decided these."));
-    card.hidden = tasks.length === 0;
+    const request = { parent: `fleets/${fleet}`, recipient };
+    const pageToken = tokens.at(-1);
+    const [held, ended] = await Promise.all([
+      call("TaskService/ListTasks", { ...request, needsApproval: true, pageSize: LISTED_MAX }),
+      call("TaskService/ListTasks", { ...request, decided: true, pageSize: DECIDED_MAX, pageToken }),
+    ]);
+    // A slow poll must not undo the turn of a page.
+    if (pageToken !== tokens.at(-1)) return;
+    Object.assign(lists, { open: held, decided: ended });
+    show();
+    // The requests must not wait for the node of the bot, which may be lost. The next poll asks again.
+    naming ??= findNames().catch(() => {}).then(() => (naming = undefined));
   };
-  return { card, update };
+  return { card: open, decided, update };
 }
 
-/** @type {(task: Api.Task) => Promise<string>} Returns the name that the guest has chosen, if any. */
-async function nameOfGuest({ agent, toolCall }) {
-  if (!toolCall?.guest || !may("ListConversations")) return "";
-  const request = { name: agent, guest: toolCall.guest, pageSize: 1 };
-  const [first] = (await call("ConversationService/ListConversations", request)).conversations;
-  return first?.guestName.trim() ?? "";
+/** @type {(task: Api.Task) => Child} Says whether the guest knows the outcome. */
+function tellingOf(task) {
+  if (isUntold(task)) return element("p.bad", "The guest may not have heard the outcome. Please tell the guest yourself.");
+  if (task.told === "TOLD_SENT") return element("p.dim", "The bot has sent the guest the outcome.");
+  return task.told === "TOLD_WAITING" && element("p.dim", "The bot has not sent the guest the outcome yet.");
 }
 
 /** @type {(task: Api.Task, guestName: string) => Child} Returns all that an approval would allow. */
 function requestCards(task, guestName) {
-  const { agent, tool, toolCall, text, inputFileCount, result } = task;
+  const { agent, tool, toolCall, text, inputFileCount, result, equalTask } = task;
   /** @type {(...content: Child[]) => HTMLElement} */
   const exact = (...content) => element("pre.exact", { dir: "ltr" }, content);
   const chat = toolCall?.guest && may("ListConversations")
     && linkButton(`${agent}/chats/${encodeURIComponent(toolCall.conversation)}`, "Read the chat");
   const guest = toolCall?.guest
-    ? [guestName && element("p", element("bdi", revealed(guestName))), element("p", element("bdi", revealed(labelOf(toolCall.guest))))]
+    ? [guestName && element("p", element("bdi", revealed(guestName))), element("p", element("bdi", revealed(labelOf(toolCall.guest)))), tellingOf(task)]
     : element("p.dim", "No guest of a chat service has asked for this.");
   const content = toolCall ? laidOut(toolCall.arguments) : text && revealed(text);
   return [
     toolCall && section("Guest", guest, element("div.actions", chat)),
-    section(tool ? `${idOf(agent)} asks to call ${tool}` : `${task.submitter} has a task for ${idOf(agent)}`,
+    section(tool ? `${idOf(agent)} ${isHeld(task) ? "asks" : "has asked"} to call ${tool}` : `${task.submitter} has a task for ${idOf(agent)}`,
       content ? exact(content) : element("p.dim", task.textsHidden ? "Your link does not show this text." : "The text is no longer stored."),
       inputFileCount > 0 && element("p.dim", `The task has ${count(inputFileCount, "file")}, which this page cannot show.`),
       task.approver && element("p.dim", `Approved by ${task.approver}, ${moment(task.approveTime)}.`)),
+    equalTask && section("Approved before",
+      element("p.bad", "This guest has made the same request before, and it was approved."),
+      element("div.actions", linkButton(equalTask, "Show the earlier request"))),
     // The error of an ordinary task may name a node, which an owner must not learn.
-    result && (tool || task.state === "STATE_SUCCEEDED") && section("Result", exact(revealed(result))),
-    task.told === "TOLD_FAILED" && element("p.bad", "The bot could not pass the outcome on. Please tell the guest yourself."),
+    result && (tool || task.state === "STATE_SUCCEEDED") && section(task.state === "STATE_SUCCEEDED" ? "Result" : "Last error", exact(revealed(result))),
+    !toolCall && task.told === "TOLD_FAILED" && element("p.bad", "The result has not reached its place. Please pass it on yourself."),
   ];
 }
 
@@ -146,8 +233,12 @@ export function approvalScreen(name) {
     const effect = "The request is carried out as shown. You cannot take this back.";
     if (await askFirst("Approve this request?", effect, "Approve now")) await decide("TaskService/ApproveTask");
   }, true);
+  const decline = button("Decline", async () => {
+    const effect = "Nothing is done. You cannot take this back.";
+    if (await askFirst("Decline this request?", effect, "Decline now")) await decide("TaskService/DeclineTask");
+  });
   // The buttons stand below the arguments, so that nobody reaches them without passing the last line.
-  const buttons = element("div.actions", approve, button("Decline", () => decide("TaskService/DeclineTask")));
+  const buttons = element("div.actions", approve, decline);
   const body = element("div.stack", { hidden: "" }, cards, buttons, outcome);
   let guestName = "";
   /** @type {Promise<unknown> | undefined} */

@@ -80,7 +80,7 @@ function newChat(agent) {
   const talk = element("div.talk.chat", attributes, exchanges.map(bubbles));
   new ResizeObserver(() => talk.scrollTo(0, talk.scrollHeight)).observe(talk);
   const obstacle = element("p.dim");
-  const form = composer(TEXT_MAX, (question) => {
+  const form = composer(agent, TEXT_MAX, (question) => {
     const exchange = { question, answer: "", note: INTERRUPTED };
     exchanges.push(exchange);
     store(key, exchanges);

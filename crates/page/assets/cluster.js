@@ -5,6 +5,8 @@ import { Refusal, session, stream } from "./server.js";
 
 const HAPPENINGS_MAX = 50;
 const RETRY_MS = 500;
+// The server fills each pause of 5 s, so a longer silence is its own.
+const SILENCE_MAX_MS = 7000;
 
 export const cluster = {
   status: null,
@@ -17,6 +19,8 @@ export const cluster = {
   // The browser's time of the last response.
   heard: 0,
   failure: "",
+  // True if the failure is one of the page's server, which says nothing about the leader.
+  isServerAway: false,
 };
 
 // Returns "shop/support" for "fleets/shop/agents/support".
@@ -60,17 +64,19 @@ export async function follow(show) {
   for (;;) {
     let moment = [];
     try {
-      for await (const response of stream(`data/changes/${token}`, session.signal)) {
+      for await (const response of stream(`data/changes/${token}`, session.signal, undefined, SILENCE_MAX_MS)) {
         moment.push(response);
         if (!response.resumeToken) continue;
         token = response.resumeToken;
         show(apply(moment));
         moment = [];
       }
-      cluster.failure ||= "The page keeps trying. To see why, run: fleet-cluster status";
+      cluster.isServerAway = false;
+      cluster.failure = "The page keeps trying. To see why, run: fleet-cluster status";
     } catch (error) {
       if (session.signal.aborted) return;
-      cluster.failure = error instanceof Refusal ? error.message : "The command fleet-cluster web does not answer.";
+      cluster.isServerAway = !(error instanceof Refusal) || error.reason === "PROXY";
+      cluster.failure = cluster.isServerAway ? "The page keeps trying." : error.message;
     }
     show([]);
     await new Promise((resume) => setTimeout(resume, RETRY_MS));

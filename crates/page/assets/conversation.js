@@ -19,15 +19,17 @@ const ANSWER_MAX = 4000;
 const DESKTOP = matchMedia("(min-width: 1000px)");
 
 /** @type {(conversation: Api.Conversation, canChange: boolean) => string} */
-function stateWords({ channel, blocked, takenOver }, canChange) {
+function stateWords({ channel, blocked, takenOver, isGroup }, canChange) {
   if (channel === "api") return "This chat came from this page or from a program.";
   if (blocked) return "This guest is blocked.";
   if (takenOver) return "The bot is silent here until you hand the chat back.";
-  return canChange ? "The bot answers this guest." : "At present you can only read this chat.";
+  if (!canChange) return "At present you can only read this chat.";
+  return isGroup ? "The bot answers each member who addresses it." : "The bot answers this guest.";
 }
 
 /** @type {(conversation: Api.Conversation) => import("./dom.js").Child} Repeats nothing of the title. */
-function aboutGuest({ guest, guestName, guestAddress: address }) {
+function aboutGuest({ guest, guestName, guestAddress: address, isGroup, channel }) {
+  if (isGroup) return `Group on ${channel}. All members read your answers.`;
   if (!guest.startsWith("web:")) return guestName.trim() && guest;
   // A visitor must add no recipient and no text to the owner's mail.
   const href = (/^[\w.+'-]+@[\w.-]+$/.test(address) && `mailto:${address}`) ||
@@ -48,7 +50,7 @@ function takeoverControls(name, conversation, refresh) {
   const settle = button("Mark as done", () => report(outcome, () =>
     call("ConversationService/HandBackConversation", request).then(refresh)));
   const wait = element("p.notice");
-  const answer = composer(ANSWER_MAX, (text) =>
+  const answer = composer(`${name} ${conversation}`, ANSWER_MAX, (text) =>
     change("ConversationService/AnswerConversation", { ...request, text }).then(refresh));
   return {
     part: element("div.stack", wait, answer, element("div.line.wrap", state, takeOver, handBack, settle), outcome),
@@ -83,26 +85,36 @@ function guestControls(name, refresh, showErasure) {
   const unblock = button("Unblock", () => report(outcome, () =>
     call("ConversationService/UnblockGuest", request).then(refresh)));
   const erase = button("Erase", () => report(outcome, async () => {
-    const effect = "The bot loses this guest's chats, also linked ones, with files and admission. " +
+    const effect = "The bot loses this guest's chats, also linked ones, with files, admission and turns in groups. " +
       "You cannot undo this.";
     if (!await askFirst("Erase this guest?", effect, "Erase now")) return;
     showErasure((await call("ConversationService/EraseGuest", request)).remains);
   }));
   const obstacle = element("p.dim", "Only a running bot can block or erase a guest.");
   const actions = element("div.actions", save, block, unblock, erase);
-  const part = section("This guest", obstacle, actions, outcome);
-  return {
-    part,
-    update({ guest, channel, blocked }, canChange) {
-      request.guest = guest;
-      // An export without a guest would have all conversations.
-      part.hidden = !guest;
-      block.hidden = !canChange || channel === "api" || blocked;
-      unblock.hidden = !canChange || !blocked;
-      erase.hidden = !canChange;
-      obstacle.hidden = canChange;
-    },
+  const members = element("select.field", { "aria-label": "Member of the group" });
+  const part = section("This guest", members, obstacle, actions, outcome);
+  /** @type {Controls["update"]} */
+  const update = (conversation, canChange) => {
+    const { isGroup, speakers, channel } = conversation;
+    // Rows are only added, so that a new message never changes whom a button acts on.
+    for (const { guest, guestName } of speakers) {
+      if ([...members.options].some((it) => it.value === guest)) continue;
+      members.append(element("option", { value: guest }, guestName ? `${guest} · ${guestName}` : guest));
+    }
+    members.hidden = !isGroup;
+    members.onchange = () => update(conversation, canChange);
+    const chosen = speakers.find((it) => it.guest === members.value) ?? { guest: members.value, blocked: false };
+    const { guest, blocked } = isGroup ? chosen : conversation;
+    request.guest = guest;
+    // An export without a guest would have all conversations.
+    part.hidden = !guest;
+    block.hidden = !canChange || channel === "api" || blocked;
+    unblock.hidden = !canChange || !blocked;
+    erase.hidden = !canChange;
+    obstacle.hidden = canChange;
   };
+  return { part, update };
 }
 
 /** @type {(name: string, id: string) => import("./screen.js").View} */
@@ -143,7 +155,7 @@ export function conversationScreen(name, id) {
   const guest = guestControls(name, refresh, (remains) => {
     isErased = list.card.hidden = true;
     say("", "The guest is erased");
-    const places = element("ul.points", remains.map((it) => element("li", it.replaceAll("`", ""))));
+    const places = element("ul.points", remains.map((it) => element("li", it)));
     refill(body, section("Where the words may remain", places),
       linkButton(`${name}/chats`, "Back to the conversations"));
   });

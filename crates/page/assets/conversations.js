@@ -4,6 +4,7 @@ import { button, count, element, moment, refill, section } from "./dom.js";
 import { VERBATIM, outcomeLine, report } from "./forms.js";
 import { withoutFileNames } from "./guest-files.js";
 import { idOf, waitingWords } from "./health.js";
+import { markdown } from "./markdown.js";
 import { headline, pathTo } from "./screen.js";
 import { call, read } from "./server.js";
 
@@ -62,15 +63,17 @@ async function loadAll(name) {
 
 /** @type {(name: string, conversation: Api.Conversation) => HTMLElement} */
 function row(name, conversation) {
-  const { id, preview, updateTime, takenOver, blocked, waitTime } = conversation;
+  const { id, preview, previewAuthor, updateTime, takenOver, blocked, waitTime, isGroup } = conversation;
+  const words = previewAuthor === "AUTHOR_BOT" ? markdown(preview).textContent : withoutFileNames(preview);
   const badge = (blocked && "Blocked") || (waitTime && "Waits") || (takenOver && "Taken over");
   const href = `#${name}/chats/${encodeURIComponent(id)}`;
   const top = element("p.line",
     element("b.cut", element("bdi", guestTitle(conversation))),
+    isGroup && element("span.badge", "Group"),
     badge && element("span.badge", badge),
     element("span.hint", moment(updateTime)));
   return element("a.entry", { href, "aria-current": String(href === location.hash) },
-    element("div", top, element("p.dim.cut", { dir: "auto" }, withoutFileNames(preview).replaceAll("**", ""))));
+    element("div", top, element("p.dim.cut", { dir: "auto" }, words)));
 }
 
 /**
@@ -91,7 +94,7 @@ export function conversationList(name) {
   let shown = ROWS;
   const draw = () => {
     const query = filter.value.trim().toLowerCase();
-    const found = known.filter((it) => `${it.guestName} ${it.guest} ${labelOf(it.guest)} ${it.guestAddress}`.toLowerCase().includes(query));
+    const found = known.filter((it) => `${it.guestName} ${it.guest} ${labelOf(it.guest)} ${it.guestAddress} ${it.isGroup ? it.id : ""}`.toLowerCase().includes(query));
     refill(rows, found.slice(0, shown).map((it) => row(name, it)),
       found.length === 0 && element("p.entry.dim", "No guest matches."));
     more.hidden = found.length <= shown && !isPartial;

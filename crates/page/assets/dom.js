@@ -139,3 +139,11 @@ export function askFirst(question, effect, consent) {
   const dialog = openDialog(question, element("p", effect), button("Cancel", () => dialog.close()), button(consent, () => dialog.close("yes"), true));
   return new Promise((resume) => dialog.addEventListener("close", () => resume(dialog.returnValue === "yes")));
 }
+
+/** @type {(file: string, csv: string) => void} Hands a text to the browser as a download. */
+export function saveCsv(file, csv) {
+  // Spreadsheets recognise UTF-8 by this mark.
+  const href = URL.createObjectURL(new Blob(["\ufeff", csv], { type: "text/csv" }));
+  element("a", { href, download: file }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60000);
+}

@@ -1,7 +1,7 @@
 // The form in which an owner edits a bot, with the state of the latest edit.
 
 import { button, element, refill, section } from "./dom.js";
-import { SECRET, VERBATIM, choice, form, labelled, outcomeLine, report } from "./forms.js";
+import { SECRET, VERBATIM, choice, draftOf, form, labelled, outcomeLine, report } from "./forms.js";
 import { channelTitle } from "./health.js";
 import { square } from "./parts.js";
 import { headline, pathTo } from "./screen.js";
@@ -37,7 +37,7 @@ function channelFields(name, { credentials, invited }) {
     if (typed.length + invite.length + uninvite.length === 0) return [];
     return [[name, { credentials: Object.fromEntries(typed), invite, uninvite }]];
   };
-  return { guests, secrets, edits };
+  return { guests, ids, secrets, edits };
 }
 
 /**
@@ -50,7 +50,8 @@ function botFields(bot) {
   const audiences = [...new Set([bot.audience, ...bot.audiences])];
   const audience = choice(audiences.map((it) => [it, AUDIENCES[it]]));
   audience.disabled = audiences.length === 1;
-  const channels = Object.entries(bot.channels).sort().map((it) => channelFields(...it));
+  const names = Object.keys(bot.channels).sort();
+  const channels = names.map((it) => channelFields(it, bot.channels[it]));
   const showGuests = () => {
     for (const { guests } of channels) guests.hidden = audience.value !== "AUDIENCE_INVITED";
   };
@@ -77,7 +78,22 @@ function botFields(bot) {
     ...channels.map((it) => it.guests),
     ...secrets.filter((it) => it.isStored).map((it) => it.label),
   ];
-  return { bot, etag: bot.etag, parts, edits };
+  // No token belongs into the browser's storage.
+  const drafted = {
+    persona, apology, audience,
+    ...Object.fromEntries(names.map((it, at) => [`invited ${it}`, channels[at].ids])),
+  };
+  const typed = Object.entries(drafted).map(([key, field]) => ({ key, field, stored: field.value }));
+  /** @type {() => Record<string, string>} */
+  const draft = () => Object.fromEntries(
+    typed.filter((it) => it.field.value !== it.stored).map((it) => [it.key, it.field.value]));
+  /** @type {(values: Record<string, string>) => void} */
+  const restore = (values) => {
+    for (const { key, field } of typed) field.value = values[key] ?? field.value;
+    audience.value ||= bot.audience;
+    showGuests();
+  };
+  return { bot, etag: bot.etag, parts, edits, draft, restore };
 }
 
 /** @type {(bot: Api.BotForm, shouldRun: boolean) => [look: string, words: string]} */
@@ -105,6 +121,10 @@ function failureAdvice({ changeState, changeMessage }) {
   return "If you pasted a token, check it and save again. Otherwise ask the operator.";
 }
 
+/** @type {(message: string) => string} Turns the path of a field into the subject of a sentence. */
+const inOwnWords = (message) =>
+  message.replace(/^\S*?(\w+): /, (_, key) => `The ${key === "invited" ? "list of guests" : key.replace("_", " ")} `);
+
 /** @type {(bot: Api.BotForm) => string} Changes with the values, and not with their trial. */
 function versionOf({ etag, channels }) {
   const stored = Object.values(channels).flatMap((it) => Object.values(it.credentials));
@@ -125,13 +145,27 @@ export function editScreen(name, left) {
   let latest;
   let shouldRun = true;
   const isEdited = () => fields && Object.keys(fields.edits()).length > 0;
+  const draft = draftOf(`${name} edit`);
+  const discard = button("Discard", () => show(latest, true));
+  const unsaved = element("div.line", element("b", "Your changes are not saved yet."), discard);
+  const keepDraft = () => {
+    draft.write(isEdited() ? JSON.stringify({ etag: fields.etag, values: fields.draft() }) : "");
+    unsaved.hidden = !isEdited();
+  };
   /** @type {(bot: Api.BotForm | undefined, dropsDraft: boolean) => void} */
   const show = (bot, dropsDraft) => {
     if (!bot) return;
     latest = bot;
     if (dropsDraft || !fields || !isEdited() && versionOf(bot) !== versionOf(fields.bot)) {
+      /** @type {{etag: string, values: Record<string, string>} | null} */
+      const earlier = fields ? null : JSON.parse(draft.read() || "null");
       fields = botFields(bot);
-      slot.replaceChildren(...fields.parts);
+      if (earlier) fields.restore(earlier.values);
+      // With its own etag, a draft overwrites no later change unasked.
+      if (earlier && isEdited()) fields.etag = earlier.etag;
+      // A draft must not pass for the settings in force. At the top, a new line would move the fields.
+      slot.replaceChildren(...earlier ? [unsaved, ...fields.parts] : [...fields.parts, unsaved]);
+      keepDraft();
     }
     const [look, words] = changeStanding(bot, shouldRun);
     refill(state, square(look), words);
@@ -158,11 +192,13 @@ export function editScreen(name, left) {
       if (answer.unchanged) return "The bot has these settings already.";
       return scrollTo(0, 0);
     } catch (error) {
-      if (!(error instanceof Refusal) || error.reason !== "ETAG_OUTDATED") throw error;
+      if (!(error instanceof Refusal)) throw error;
+      if (error.reason === "BOT_INVALID") return element("p.bad", `Not saved. ${inOwnWords(error.message)}.`);
+      if (error.reason !== "ETAG_OUTDATED") throw error;
       await poll();
       fields.etag = latest.etag;
       return element("p.bad", "Not saved, because somebody else has changed the bot. "
-        + "Reload to see that change, or save again to overwrite the fields that you edited.");
+        + "Discard your changes to see that change, or save again to overwrite the fields that you edited.");
     }
   };
   const undo = button("Undo", () => report(outcome, async () => {
@@ -171,6 +207,9 @@ export function editScreen(name, left) {
   }));
   const trial = section("Latest edit", element("div.line", state, undo), advice, outcome);
   const card = element("section.long-form", form(slot, "Save", save));
+  const result = /** @type {HTMLElement} */ (card.querySelector(".outcome"));
+  slot.addEventListener("input", keepDraft, { capture: true });
+  for (const part of [discard, undo]) part.addEventListener("click", () => refill(result));
   const body = element("div.stack", { hidden: "" }, trial, card);
   addEventListener("beforeunload", (it) => isEdited() && it.preventDefault(), { signal: left });
   return { screen: element("div.fleet", head, body), title, poll, fail: sayFailure };

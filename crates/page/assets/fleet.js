@@ -79,7 +79,7 @@ export function fleetScreen(resource, left) {
   const figures = new Figures();
   const links = element("div.actions");
   const body = element("div.stack", { hidden: "" },
-    problems, approvals.card, links, figures.card, Object.values(cards),
+    problems, approvals.card, links, approvals.decided, figures.card, Object.values(cards),
     visitor.readsLogs && actionsCard(resource, left));
   let showAgents = () => {};
   const poll = async () => {
@@ -135,9 +135,8 @@ function fleetEntry(name, agents, health, summary) {
 export function fleetsScreen() {
   const { head, say, sayFailure } = headline();
   const list = entryList("Find a fleet");
-  const body = element("div.stack", { hidden: "" },
-    element("div.actions", may("CopyFleet") && linkButton("new-owner", "Take an owner on", true)),
-    element("section", list.parts));
+  const [links, card] = [element("div.actions"), element("section", list.parts)];
+  const body = element("div.stack", { hidden: "" }, links, card);
   const poll = async () => {
     const { sizes, summaries, health } = await read("fleets");
     const byName = new Map(summaries.map((it) => [idOf(it.name), it]));
@@ -146,7 +145,12 @@ export function fleetsScreen() {
     const troubled = entries.filter((it) => ["parked", "unwell"].includes(it.look)).length;
     say("", count(entries.length, "fleet"), troubled > 0 ? `${health.isComplete ? "" : "At least "}${troubled} with problems.` : "");
     list.update(entries);
-    body.hidden = entries.length === 0;
+    const hasFleets = entries.length > 0;
+    refill(links,
+      may("CopyFleet") && [hasFleets && linkButton("new-owner", "Take an owner on", true), linkButton("new-fleet", "Create a fleet", !hasFleets)],
+      (may("ListUsage") || visitor.seesCluster) && linkButton("bill", "Bill"));
+    card.hidden = !hasFleets;
+    body.hidden = false;
   };
   /** @type {View["fail"]} */
   const fail = (error) => {

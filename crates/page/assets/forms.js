@@ -1,7 +1,7 @@
 // Builds forms, and shows the outcome of their calls.
 
 import { element, refill } from "./dom.js";
-import { explain } from "./server.js";
+import { explain, session, visitor } from "./server.js";
 
 /** @import { Child } from "./dom.js" */
 
@@ -54,18 +54,41 @@ export function form(fields, verb, work) {
 }
 
 /**
- * Returns the field for a chat message. A text that `send` fails to send returns to the field.
- * @type {(lengthMax: number, send: (text: string) => Promise<void>) => HTMLFormElement}
+ * Returns the place of an unsent text, which outlasts Back and a reload, but not the login.
+ * @type {(subject: string) => {read: () => string, write: (text: string) => void}}
  */
-export function composer(lengthMax, send) {
+export function draftOf(subject) {
+  const key = `draft ${visitor.name} ${subject}`;
+  return {
+    read: () => sessionStorage.getItem(key) ?? "",
+    write(text) {
+      sessionStorage.removeItem(key);
+      try {
+        if (text && !session.signal.aborted) sessionStorage.setItem(key, text);
+      } catch {
+        // The storage is full, and the field still has the text.
+      }
+    },
+  };
+}
+
+/**
+ * Returns the field for a chat message. A text stays the draft of `subject` until `send` succeeds.
+ * @type {(subject: string, lengthMax: number, send: (text: string) => Promise<void>) => HTMLFormElement}
+ */
+export function composer(subject, lengthMax, send) {
+  const draft = draftOf(subject);
+  let sending = "";
+  const unsent = () => [sending, field.value].filter(Boolean).join("\n");
   const attributes = { rows: 1, placeholder: "Write a message", "aria-label": "Message" };
-  const field = element("textarea.field", attributes);
+  const field = element("textarea.field", attributes, draft.read());
   const submit = element("button.action.main", "Send");
   const outcome = outcomeLine();
   const made = element("form", element("div.compose", field, submit), outcome);
   field.addEventListener("input", () => {
     const advice = `Write at most ${lengthMax.toLocaleString("en")} characters.`;
     field.setCustomValidity(field.value.length > lengthMax ? advice : "");
+    draft.write(unsent());
   });
   field.addEventListener("keydown", (event) => {
     if (event.key !== "Enter" || event.shiftKey || event.isComposing) return;
@@ -76,12 +99,15 @@ export function composer(lengthMax, send) {
     event.preventDefault();
     const text = field.value.trim();
     if (!text) return;
+    sending = text;
     field.value = "";
     submit.disabled = true;
     await report(outcome, () => send(text).catch((error) => {
-      field.value = [text, field.value].filter(Boolean).join("\n");
+      field.value = unsent();
       throw error;
     }));
+    sending = "";
+    draft.write(unsent());
     submit.disabled = false;
   });
   return made;

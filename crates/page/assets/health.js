@@ -16,6 +16,7 @@ import { square } from "./parts.js";
 /** @type {Record<string, string>} Other problems appear only if they are critical, in general words. */
 const PROBLEMS = {
   AGENT_CHANNEL_DOWN: "A channel is not connected",
+  AGENT_CRASHING: "Keeps crashing",
   AGENT_CRASH_LOOPING: "Stopped after repeated crashes",
   AGENT_MESSAGES_FAILING: "Messages keep failing",
   GUESTS_UNANSWERED: "Some guests get no answers",
@@ -24,6 +25,8 @@ const PROBLEMS = {
   AGENT_PENDING: "Waiting for room to run",
   AGENT_RUNS_TWICE: "The account is also in use elsewhere",
   AGENT_UNREADY: "Not answering",
+  APPROVAL_IN_DOUBT: "The outcome of an approved request is unknown",
+  APPROVAL_UNTOLD: "A guest may not have heard the outcome of a request",
   BUDGET_LOW: "The budget is nearly used up",
   BUDGET_SPENT: "The budget is used up",
   CHANGE_STOPPED: "An update has not been completed",
@@ -45,7 +48,7 @@ const PROBLEMS = {
   WEBHOOKS_WAITING: "Incoming messages are waiting",
 };
 // Warnings with which an agent may answer nobody.
-const DOUBTFUL = ["MODEL_CALLS_FAILING", "WEBHOOKS_FAILING", "WEBHOOKS_WAITING"];
+const DOUBTFUL = ["AGENT_CRASHING", "MODEL_CALLS_FAILING", "WEBHOOKS_FAILING", "WEBHOOKS_WAITING"];
 
 /** @type {Record<string, [string, string]>} Look and words for the reason of an agent's condition. */
 const REASONS = {

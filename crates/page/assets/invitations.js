@@ -10,29 +10,51 @@ const RIGHTS = {
   conversations: "May read, answer and erase chats", edit: "May edit the bot", approve: "May approve requests",
 };
 
-/** @type {(fleet: string) => Promise<Api.Grant[]>} */
-async function grantsOf(fleet) {
+/** @type {() => Promise<Api.Grant[]>} */
+async function allGrants() {
   const grants = [];
   const request = { pageSize: 1000, pageToken: "" };
   do {
     const page = await call("GrantService/ListGrants", request);
-    grants.push(...page.grants.filter((it) => it.fleetIds.includes(fleet)));
+    grants.push(...page.grants);
     request.pageToken = page.nextPageToken;
   } while (request.pageToken);
   return grants;
 }
 
 /** @type {(grant: Api.Grant) => string} */
-function describe({ role, loginEmail, loginGroup, invitationExpireTime, expireTime }) {
+function describe({ role, fleetIds, loginEmail, loginGroup, invitationExpireTime, expireTime }) {
   const end = invitationExpireTime ?? expireTime;
   const term = end && (Date.parse(end) < Date.now() ? "expired" : `until ${moment(end)}`);
   const title = role.replace("GRANT_ROLE_", "").toLowerCase();
-  return [title, loginEmail || loginGroup, invitationExpireTime ? `invitation ${term}` : term]
+  return [fleetIds.length > 1 ? `${title} of ${fleetIds.join(", ")}` : title, loginEmail || loginGroup, invitationExpireTime ? `invitation ${term}` : term]
     .filter(Boolean).join(" · ");
 }
 
-/** @type {(fleet: string, refresh: () => Promise<void>) => HTMLElement} */
-function invitationForm(fleet, refresh) {
+/**
+ * Returns the owner's grant that has this address or group, or else this name. A login reaches only one grant.
+ * @type {(wanted: {grantId: string, loginEmail: string, loginGroup: string}) => Promise<Api.Grant | undefined>}
+ */
+async function grantOfPerson({ grantId, loginEmail, loginGroup }) {
+  const owners = (await allGrants())
+    .filter((it) => it.role === "GRANT_ROLE_OWNER" && !(it.expireTime && Date.parse(it.expireTime) < Date.now()));
+  /** @type {(grant: Api.Grant) => boolean} */
+  const isSame = (it) => it.loginEmail.toLowerCase() === loginEmail.toLowerCase() && it.loginGroup === loginGroup;
+  return owners.find((it) => (loginEmail || loginGroup) && isSame(it)) ?? owners.find((it) => idOf(it.name) === grantId);
+}
+
+/** @type {(known: Api.Grant, fleets: string[], ticked: string[]) => Promise<boolean>} */
+function askToRenew({ name, fleetIds, loginEmail, loginGroup, may }, fleets, ticked) {
+  const login = loginEmail || loginGroup;
+  const losses = Object.entries(RIGHTS).filter(([right]) => may.includes(right) && !ticked.includes(right))
+    .map(([, words]) => `This takes the right "${words}" away. `).join("");
+  const effect = `${idOf(name)}${login && ` (${login})`} already has ${fleetIds.join(", ")}. This invitation replaces that access, and `
+    + `gives the ticked rights for ${fleets.join(", ")}. ${losses}For another person, cancel and choose another name and address.`;
+  return askFirst("Is this the same person?", effect, "Yes, invite");
+}
+
+/** @type {(fleet: string, links: Map<string, string>, refresh: () => Promise<void>) => HTMLElement} */
+function invitationForm(fleet, links, refresh) {
   const name = element("input.field", NAME);
   const way = choice([
     ["link", "A link that works once"],
@@ -60,26 +82,43 @@ function invitationForm(fleet, refresh) {
     element("div", rights.map((it) => element("label.check", it.box, it.words))),
   ];
   return form(fields, "Invite for a year", async () => {
-    const { token } = await change("GrantService/CreateGrant", {
-      grantId: name.value, role: "GRANT_ROLE_OWNER", fleetIds: [fleet], ttl: YEAR,
-      may: rights.filter((it) => it.box.checked).map((it) => it.right),
-      invitation: way.value === "link",
+    const wanted = {
+      grantId: name.value,
       loginEmail: way.value === "email" ? person.value.trim() : "",
       loginGroup: way.value === "group" ? person.value.trim() : "",
+    };
+    const known = await grantOfPerson(wanted);
+    const fleetIds = [...new Set([...known?.fleetIds ?? [], fleet])].sort();
+    const may = rights.filter((it) => it.box.checked).map((it) => it.right);
+    if (known && !await askToRenew(known, fleetIds, may)) return;
+    const grantId = idOf(known?.name ?? wanted.grantId);
+    const { grant, token } = await change("GrantService/CreateGrant", {
+      ...wanted, grantId, fleetIds, role: "GRANT_ROLE_OWNER", ttl: YEAR, renew: Boolean(known), may,
+      invitation: way.value === "link",
     });
+    // A plain login would take the person's first grant, which may be another one.
+    links.set(grant?.uniqueId ?? "", `${new URL(site.value).origin}/${token ? `#grant/${token}` : `oidc/start?grant=${grantId}`}`);
+    name.value = person.value = "";
     await refresh();
-    const { origin } = new URL(site.value);
-    if (!token) return `${person.value} can now log in at ${origin}.`;
-    const words = "Send this link to the owner. It logs one browser in within 7 days, "
-      + "and is shown only now.";
-    return [element("p", words), command(`${origin}/#grant/${token}`)];
+    document.getElementById(`link-${grantId}`)?.scrollIntoView({ block: "center" });
   });
+}
+
+/** @type {(grant: Api.Grant, link?: string) => import("./dom.js").Child} Shows a new link for as long as it works. */
+function linkOf({ name, loginEmail, loginGroup, invitationExpireTime }, link) {
+  const login = loginEmail || loginGroup;
+  const words = login
+    ? `${login} can now log in with this link.`
+    : "Send this link to the owner. It logs one browser in within 7 days, and is shown only until you leave this screen.";
+  return link && (login || invitationExpireTime) && element("li.link", { id: `link-${idOf(name)}` }, element("p", words), command(link));
 }
 
 /** @type {(fleet: string, refresh: () => Promise<void>) => import("./manage.js").Card} */
 export function accessCard(fleet, refresh) {
   const list = element("ul.listed");
   const outcome = outcomeLine();
+  /** @type {Map<string, string>} The links that this screen has made, by the unique ids of their grants. */
+  const links = new Map();
   /** @type {(grant: Api.Grant) => Promise<void>} */
   const revoke = async ({ name, fleetIds }) => {
     const effect = `Its holder loses all access to ${fleetIds.join(", ")}.`;
@@ -91,7 +130,10 @@ export function accessCard(fleet, refresh) {
     element("div", element("b", idOf(grant.name)), element("p.dim", describe(grant))),
     button("Revoke", () => report(outcome, () => revoke(grant))));
   return {
-    card: section("Access", list, outcome, invitationForm(fleet, refresh)),
-    update: async () => refill(list, (await grantsOf(fleet)).map(row)),
+    card: section("Access", list, outcome, invitationForm(fleet, links, refresh)),
+    async update() {
+      const grants = (await allGrants()).filter((it) => it.fleetIds.includes(fleet));
+      refill(list, grants.map((it) => [row(it), linkOf(it, links.get(it.uniqueId))]));
+    },
   };
 }

@@ -1,6 +1,6 @@
 // The screen on which an owner manages the files that a bot searches, and runs the bot's tests.
-import { askFirst, button, count, element, moment, refill, section, size } from "./dom.js";
-import { form, labelled, outcomeLine, report } from "./forms.js";
+import { askFirst, button, count, element, moment, openDialog, refill, section, size } from "./dom.js";
+import { choice, form, labelled, outcomeLine, report } from "./forms.js";
 import { headline, offers, pathTo } from "./screen.js";
 import { Refusal, call, explain, read } from "./server.js";
 
@@ -27,11 +27,44 @@ async function upload(name, file, showProgress) {
 }
 
 /** @type {(stored: Api.KnowledgeFile) => HTMLElement} */
-function preview({ file, warning, passageCount, firstPassages }) {
-  return element("div.stack", element("b", `The bot knows ${file} now.`), warning && element("p.bad", warning),
+function preview(stored) {
+  const { file, warning, passageCount, firstPassages } = stored;
+  return element("div.stack", { "data-version": versionOf(stored) },
+    element("b", `The bot knows ${file} now.`), warning && element("p.bad", warning),
     element("p.dim", `Check how the bot reads it. These are ${firstPassages.length} of ${count(passageCount, "passage")}:`),
     firstPassages.map(passage));
 }
+
+/** @type {(file: string) => string} Is equal for "Prices.xlsx", "prices (1).xlsx" and "prices copy.csv". */
+const stemOf = (file) => file.toLowerCase().replace(/( ?\(\d+\)|[ _-]+copy( \d+)?)*\.\w+$/, "");
+
+/**
+ * Asks which stored file each new file replaces, because a new price list can have any name.
+ * @type {(chosen: string[], stored: string[]) => Promise<Map<string, string> | undefined>}
+ */
+async function askForReplaced(chosen, stored) {
+  const others = stored.filter((it) => !chosen.includes(it));
+  const added = others.length > 0 ? chosen.filter((it) => !stored.includes(it)) : [];
+  const answers = new Map(added.map((file) => {
+    const answer = choice([["", "Add it beside the other files"], ...others.map((it) =>
+      /** @type {[string, string]} */ ([it, `Replace ${it}`]))]);
+    answer.value = others.find((it) => stemOf(it) === stemOf(file)) ?? "";
+    return [file, answer];
+  }));
+  if (answers.size > 0) {
+    const content = element("div.stack",
+      element("p", "The bot searches all its files. With two price lists, it also finds the old prices."),
+      [...answers].map(([file, answer]) => labelled(file, answer)));
+    const dialog = openDialog("Does this replace a file?", content,
+      button("Cancel", () => dialog.close()), button("Continue", () => dialog.close("yes"), true));
+    await new Promise((resume) => dialog.addEventListener("close", resume));
+    if (dialog.returnValue !== "yes") return undefined;
+  }
+  return new Map([...answers].map(([file, answer]) => [file, answer.value]));
+}
+
+/** @type {(stored: Api.KnowledgeFile) => string} */
+const versionOf = ({ file, updateTime }) => `${updateTime} ${file}`;
 
 /** @type {(name: string, outcome: HTMLElement) => Promise<void>} Gets the vectors that the files lack. */
 function embed(name, outcome) {
@@ -48,7 +81,7 @@ function embed(name, outcome) {
   });
 }
 
-/** @type {(name: string, refresh: () => Promise<void>) => {card: HTMLElement, showRest: (passages: number) => void}} */
+/** @type {(name: string, refresh: () => Promise<void>) => {card: HTMLElement, update: (listed: Api.ListKnowledgeResponse) => void}} */
 function uploadCard(name, refresh) {
   const chooser = element("input.field", { type: "file", multiple: "" });
   const outcome = outcomeLine();
@@ -66,27 +99,45 @@ function uploadCard(name, refresh) {
     outcome.replaceChildren();
     progress.replaceChildren();
     let unembedded = 0;
-    for (const file of [...chooser.files ?? []]) {
+    const chosen = [...chooser.files ?? []];
+    const replaced = await call("BotService/ListKnowledge", { name }).then(
+      ({ files }) => askForReplaced(chosen.map((it) => it.name), files.map((it) => it.file)),
+      (error) => refill(outcome, element("p.bad", `Nothing was added. ${explain(error)}`)));
+    if (!replaced) return;
+    /** @type {Set<string>} */
+    const outdated = new Set();
+    for (const file of chosen) {
       const line = outcome.appendChild(element("p"));
       await upload(name, file, (share) => refill(line, `Adding ${file.name}: ${Math.round(share * 100)} %`)).then(
         (stored) => {
           unembedded = stored.unembeddedCount;
+          outdated.add(replaced.get(file.name) ?? "");
           if (stored.file) line.replaceWith(preview(stored.file));
         },
         (error) => line.replaceWith(element("p.bad", explain(error).replace(/^\w+: /, ""))),
       );
     }
+    // A file goes only once its successor is stored.
+    for (const file of [...outdated].filter(Boolean)) {
+      await call("BotService/DeleteKnowledge", { name, file }).catch((error) =>
+        outcome.append(element("p.bad", `The bot may still have ${file}. Remove it below. ${explain(error)}`)));
+    }
     if (unembedded > 0) await refresh().then(() => embed(name, progress));
   }));
-  /** @type {(passages: number) => void} */
-  const showRest = (passages) => {
+  /** @type {(listed: Api.ListKnowledgeResponse) => void} */
+  const update = ({ files, unembeddedCount: passages }) => {
+    const present = files.map(versionOf);
+    const stale = [...outcome.querySelectorAll("[data-version]")]
+      .filter((it) => !chooser.disabled && !present.includes(it.getAttribute("data-version") ?? ""));
+    for (const it of stale) it.remove();
+    if (stale.length > 0) refill(progress);
     rest.hidden = passages === 0 || chooser.disabled;
     refill(rest, element("p.bad", `The bot finds ${count(passages, "passage")} only by the exact words.`),
       button("Continue", () => whileLocked(() => embed(name, progress))));
   };
   const hint = "PDF, Word, Excel, CSV or text, up to 20 MB. A file replaces the one with its name. " +
     "Every guest can learn all that it says.";
-  return { card: element("section", labelled("Add files", chooser, hint), outcome, progress, rest), showRest };
+  return { card: element("section", labelled("Add files", chooser, hint), outcome, progress, rest), update };
 }
 
 /** @type {(name: string) => HTMLElement} */
@@ -130,12 +181,21 @@ export function knowledgeScreen(name) {
       if (!await askFirst(`Remove ${file}?`, "The bot will no longer find its text.", "Remove now")) return;
       await call("BotService/DeleteKnowledge", { name, file }).then(poll);
     })));
+  let polls = 0;
+  let shownFiles = "";
   const poll = async () => {
-    const [{ files, unembeddedCount }, { agent }] =
+    const number = ++polls;
+    const [listed, { agent }] =
       await Promise.all([call("BotService/ListKnowledge", { name }), read("member", name)]);
+    if (number !== polls) return;
+    const { files } = listed;
+    // A search and a test say nothing about other files than theirs.
+    const version = files.map(versionOf).join("\n");
+    if (version !== shownFiles) for (const it of [search, tests]) it.querySelector(".outcome")?.replaceChildren();
+    shownFiles = version;
     say("", "Knowledge", `The bot searches ${count(files.length, "file")}.`);
     refill(rows, files.map(row));
-    showRest(unembeddedCount);
+    update(listed);
     list.hidden = search.hidden = files.length === 0;
     tests.hidden = !offers(agent, "tests");
     body.hidden = false;
@@ -143,7 +203,7 @@ export function knowledgeScreen(name) {
   const list = element("section", rows, outcome);
   const search = searchCard(name);
   const tests = testsCard(name);
-  const { card, showRest } = uploadCard(name, () => poll().catch(sayFailure));
+  const { card, update } = uploadCard(name, () => poll().catch(sayFailure));
   const body = element("div.stack", { hidden: "" }, card, list, search, tests);
   return { screen: element("div.fleet", head, body), title: "Knowledge", poll, fail: sayFailure, pollMs: POLL_MS };
 }

@@ -3,23 +3,29 @@
 
 import { agentScreen } from "./agent.js";
 import { approvalScreen } from "./approvals.js";
+import { billScreen } from "./bill.js";
 import { cluster, follow, nodeOf } from "./cluster.js";
 import { conversationScreen } from "./conversation.js";
 import { conversationsScreen } from "./conversations.js";
-import { clock, command, element, refill, showAges } from "./dom.js";
+import { clock, command, duration, element, refill, showAges } from "./dom.js";
 import { editScreen } from "./edit.js";
+import { firstFleetScreen } from "./first-fleet.js";
 import { fleetScreen, fleetsScreen } from "./fleet.js";
 import { knowledgeScreen } from "./knowledge.js";
+import { lossScreen } from "./loss.js";
 import { manageScreen } from "./manage.js";
 import { memberScreen } from "./member.js";
 import { newOwnerScreen } from "./new-owner.js";
 import { nodeScreen } from "./node.js";
 import { nowScreen, problemsScreen, searchScreen, verdict } from "./now.js";
+import { withCode } from "./parts.js";
 import { explain, hasProvider, isLoggedInAs, logIn, logOut, may, pause, read, session, visitor } from "./server.js";
 import { explainSilences, showSilence } from "./silence.js";
 
 // Pause between two readings of what the stream lacks, such as a log.
 const POLL_MS = 3000;
+// Age of the last news from which the picture is not live. The leader sends news every second.
+const LATE_MS = 3000;
 // Pause between two renewals of the session.
 const RENEW_MS = 3600000;
 const LINK = /^#(login|grant)\/(.*)/;
@@ -47,6 +53,8 @@ function fleetScreenOf(place) {
   const [, managed] = place.match(/^(fleets\/[a-z0-9-]+)\/manage$/) ?? [];
   if (managed && may("SuspendFleet")) return manageScreen(managed);
   if (place === "new-owner" && may("CopyFleet")) return newOwnerScreen();
+  if (place === "new-fleet" && may("CopyFleet")) return firstFleetScreen();
+  if (place === "bill") return billScreen();
   if (/^fleets\/[a-z0-9-]+$/.test(place)) return fleetScreen(place, left.signal);
   if (place === "fleets") return fleetsScreen();
   if (visitor.seesCluster) return null;
@@ -58,6 +66,7 @@ function fleetScreenOf(place) {
 function screenOf(place) {
   if (/^agents\/[a-z0-9-]+\/[a-z0-9-]+$/.test(place)) return agentScreen(place.slice("agents/".length));
   if (/^nodes\/\d+$/.test(place)) return nodeScreen(place);
+  if (/^nodes\/\d+\/loss$/.test(place)) return lossScreen(place.replace("/loss", ""));
   if (place === "problems") return problemsScreen();
   const query = place.startsWith("find/") ? new URLSearchParams(`q=${place.slice("find/".length)}`).get("q") : "";
   if (document.activeElement !== search) search.value = query;
@@ -99,13 +108,30 @@ function navigate() {
   keepPolling(current);
 }
 
-function show(changed) {
+/** @type {() => void} */
+function showConnection() {
   const { failure, heard, status } = cluster;
-  const silence = heard ? `No leader has answered since ${clock(heard)}.` : "No leader answers.";
+  const connection = document.querySelector("#connection");
+  const age = Date.now() - heard;
+  connection.classList.toggle("late", age > LATE_MS && !failure);
+  const words = age > LATE_MS ? `no news for ${duration(age)}` : `live from ${nodeOf(status.leader)?.displayName}`;
+  refill(connection, status && !failure && words);
+}
+
+/** @type {() => string} Names the part that does not answer. */
+function silenceWords() {
+  const { heard, isServerAway } = cluster;
+  if (!isServerAway) return heard ? `No leader has answered since ${clock(heard)}.` : "No leader answers.";
+  const server = IS_PUBLIC ? location.host : "The command fleet-cluster web";
+  return heard ? `${server} has not answered since ${clock(heard)}.` : `${server} does not answer.`;
+}
+
+function show(changed) {
+  const { failure } = cluster;
   outage.hidden = !failure;
-  refill(outage, `${silence} ${failure}`);
+  refill(outage, `${silenceWords()} ${failure}`);
   document.body.classList.toggle("stale", Boolean(failure));
-  refill(document.querySelector("#connection"), !failure && `live from ${nodeOf(status.leader)?.displayName}`);
+  showConnection();
   document.title = `${failure ? "No answer" : current?.title ?? verdict()} · fleet-cluster`;
   showSilence();
   if (!current) return navigate();
@@ -166,7 +192,7 @@ async function identify() {
   const explainWait = async () => {
     const sentences = await read("silence").catch(() => []);
     const lines = [...sentences, "The service does not answer right now. This page keeps trying."];
-    if (isWaiting) showLogin("The state is unknown", lines.map((line) => element("p", line.replaceAll("`", ""))));
+    if (isWaiting) showLogin("The state is unknown", lines.map((line) => element("p", withCode(line))));
   };
   const timer = setTimeout(explainWait, POLL_MS);
   while (!isLoggedIn && !session.signal.aborted) {
@@ -189,10 +215,12 @@ async function showScreens() {
   refill(leave, visitor.seesCluster ? "Log out" : `Log out ${visitor.name}`);
   // The screen reports a lost connection, and the next renewal is early enough.
   const renewal = setInterval(() => read("visitor").catch(() => {}), RENEW_MS);
+  const ticker = setInterval(showConnection, 500);
   navigate();
   if (visitor.seesCluster) await explainSilences(follow(show));
   else await new Promise((resume) => session.signal.addEventListener("abort", resume));
   clearInterval(renewal);
+  clearInterval(ticker);
 }
 
 function onKey(event) {

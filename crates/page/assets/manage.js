@@ -1,5 +1,6 @@
-// The operator's screen of one fleet: missing secrets, access, notifiers and the suspension.
+// The operator's screen of one fleet: secrets, bounds, access, notifiers and the suspension.
 
+import { boundsCard } from "./bounds.js";
 import { askFirst, element, moment, refill, section } from "./dom.js";
 import { SECRET, form, labelled } from "./forms.js";
 import { idOf } from "./health.js";
@@ -13,38 +14,62 @@ import { call, change } from "./server.js";
 const POLL_MS = 10000;
 
 /** @type {Map<string, string[]>} The warnings about each fleet that this tab has created. */
-export const copyWarnings = new Map();
+export const newFleetNotes = new Map();
+
+/** @type {(name: string, value: string) => Promise<Api.SetSecretResponse>} */
+function store(name, value) {
+  return change("SecretService/SetSecret", { name, value }).catch(async (error) => {
+    const effect = "Cancel to keep the present key. If you replace it, bots cannot answer until the provider accepts the new key.";
+    if (error.reason !== "KEY_REFUSED" || !await askFirst("The provider refuses this key", effect, "Replace the key")) throw error;
+    return change("SecretService/SetSecret", { name, value, allowRefusedKey: true });
+  });
+}
+
+/** @type {(name: string, refresh: () => Promise<void>) => {part: HTMLElement, state: HTMLElement}} */
+function secretForm(name, refresh) {
+  const id = idOf(name);
+  const input = element("input.field", SECRET, { required: "" });
+  const state = element("span.dim");
+  const part = form(element("label.labelled", element("b", id), state, input), `Store ${id}`, async () => {
+    const { routeTrials, unchanged } = await store(name, input.value.trim());
+    input.value = "";
+    await refresh();
+    const trials = Object.entries(routeTrials).map(([route, it]) =>
+      element(it.message ? "p.bad" : "p", `Route ${route}: ${it.message || "the provider has answered a test call."}`));
+    return [element("p", unchanged ? "The secret had this value already." : "Stored."), trials];
+  });
+  return { part, state };
+}
+
+/** @type {(secret: Api.Secret) => string} */
+function secretState({ setTime, changeNumber, changeStopped }) {
+  if (!setTime) return "The fleet needs this secret.";
+  const rollout = changeStopped ? "The change that brings it to the agents has stopped. " : "It is on its way to the agents. ";
+  return `Set ${moment(setTime)}. ${Number(changeNumber) > 0 ? rollout : ""}A new value replaces it.`;
+}
 
 /** @type {(fleet: string, refresh: () => Promise<void>) => Card} */
 function secretsCard(fleet, refresh) {
   const forms = element("div.stack");
   const note = element("p.outcome.dim");
   const card = section("Secrets", forms, note);
-  /** @type {Set<string>} A form stays after its use, so that a typo can be corrected. */
-  const offered = new Set();
-  /** @type {(id: string) => HTMLElement} */
-  const secretForm = (id) => {
-    const input = element("input.field", SECRET, { required: "" });
-    return form(labelled(id, input, "The fleet needs this secret."), `Store ${id}`, async () => {
-      const request = { name: `${fleet}/secrets/${id}`, value: input.value.trim() };
-      const { routeTrials } = await change("SecretService/SetSecret", request);
-      input.value = "";
-      await refresh();
-      const failures = Object.entries(routeTrials).filter(([, it]) => it.message)
-        .map(([route, it]) => element("p.bad", `Route ${route}: ${it.message}`));
-      return [element("p", "Stored."), failures];
-    });
-  };
+  /** @type {Map<string, ReturnType<typeof secretForm>>} The forms stay, so that an update loses no input. */
+  const offered = new Map();
   return {
     card,
-    update({ missingSecretIds, missingChannelSecretIds }) {
-      for (const id of missingSecretIds.filter((it) => !offered.has(it))) {
-        offered.add(id);
-        forms.append(secretForm(id));
+    async update({ missingChannelSecretIds }) {
+      const { secrets } = await call("SecretService/ListSecrets", { parent: fleet, showMissing: true, pageSize: 1000 });
+      for (const { part } of offered.values()) part.hidden = true;
+      for (const secret of secrets.filter((it) => !missingChannelSecretIds.includes(idOf(it.name)))) {
+        const { part, state } = offered.get(secret.name) ?? secretForm(secret.name, refresh);
+        offered.set(secret.name, { part, state });
+        if (!part.parentNode) forms.append(part);
+        part.hidden = false;
+        refill(state, secretState(secret));
       }
       const ids = missingChannelSecretIds.join(", ");
       refill(note, ids && `You or the owner paste these under “Edit the bot”: ${ids}.`);
-      card.hidden = offered.size === 0 && !ids;
+      card.hidden = secrets.length === 0 && !ids;
     },
   };
 }
@@ -84,12 +109,12 @@ export function manageScreen(fleet) {
   };
   const refresh = () => poll().catch(sayFailure);
   const cards = [
-    secretsCard(fleet, refresh), accessCard(idOf(fleet), refresh), notifiersCard(fleet, refresh),
-    suspensionCard(fleet, refresh),
+    secretsCard(fleet, refresh), boundsCard(fleet, refresh), accessCard(idOf(fleet), refresh),
+    notifiersCard(fleet, refresh), suspensionCard(fleet, refresh),
   ];
-  const warnings = (copyWarnings.get(fleet) ?? []).map((it) => element("li", it));
+  const warnings = (newFleetNotes.get(fleet) ?? []).map((it) => element("li", it));
   const body = element("div.stack", { hidden: "" },
-    warnings.length > 0 && section("Check the copy", element("ul.points", warnings)),
+    warnings.length > 0 && section("Check the new fleet", element("ul.points", warnings)),
     cards.map((it) => it.card));
   const screen = element("div.fleet", head, body);
   return { screen, title, poll, fail: sayFailure, pollMs: POLL_MS };

@@ -74,7 +74,7 @@ export function memberScreen(resource, left) {
   const chat = chatWith(resource);
   const approvals = approvalList(resource);
   const figures = new Figures();
-  const body = element("div.stack", { hidden: "" }, problems, approvals.card, links, connections, chat.card, figures.card,
+  const body = element("div.stack", { hidden: "" }, problems, approvals.card, links, approvals.decided, connections, chat.card, figures.card,
     visitor.readsLogs && [actionsCard(resource, left), logCard(resource, left)],
     visitor.seesCluster && element("p.lead", element("a", { href: `#agents/${fleet}/${title}` }, "Node, history and copies")));
   head.append(orders, outcome);

@@ -3,7 +3,7 @@
 import { element } from "./dom.js";
 import { NAME, NAME_HINT, VERBATIM, choice, form, labelled, report } from "./forms.js";
 import { channelTitle } from "./health.js";
-import { copyWarnings } from "./manage.js";
+import { newFleetNotes } from "./manage.js";
 import { headline } from "./screen.js";
 import { call, change, read } from "./server.js";
 
@@ -38,7 +38,7 @@ function copyForm(fleets) {
     const typed = [...ids.querySelectorAll("input")].map((it) => [it.name, it.value.trim()]);
     const { warnings } = await change("HostingService/CopyFleet",
       { name: `fleets/${source.value}`, fleetId: name.value, ownerIds: Object.fromEntries(typed) });
-    copyWarnings.set(`fleets/${name.value}`, warnings);
+    newFleetNotes.set(`fleets/${name.value}`, warnings);
     location.hash = `fleets/${name.value}/manage`;
   });
 }
@@ -51,7 +51,7 @@ export function newOwnerScreen() {
   const poll = async () => {
     if (screen.querySelector("form")) return;
     const fleets = Object.keys((await read("fleets")).sizes);
-    if (fleets.length === 0) return say("", title, "There is no fleet to copy yet.");
+    if (fleets.length === 0) return location.replace("#new-fleet");
     say("", title, "Copy a fleet. Then store its keys, and invite the owner.");
     screen.append(element("section", copyForm(fleets)));
   };

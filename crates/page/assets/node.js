@@ -3,7 +3,9 @@
 
 import { agentName, cluster, nodeOf } from "./cluster.js";
 import { command, count, element, facts, refill, section, size } from "./dom.js";
-import { agentLink, agentList, eventList, nodeState, problemList } from "./parts.js";
+import { fenceWords, lossWords } from "./loss.js";
+import { maintenanceCard } from "./maintenance.js";
+import { agentLink, agentList, historyList, nodeState, problemList } from "./parts.js";
 import { read } from "./server.js";
 
 // Most agents that are named because they would find no node.
@@ -50,11 +52,14 @@ function factsOf(node, agents, memory) {
 export function nodeScreen(resource) {
   const [heading, sentence, problems, list, loss, known, commands, history] =
     ["h1", "p.lead", "ul.problems", "div.list", "div", "div", "div.commands", "ol"].map((it) => element(it));
+  const maintenance = maintenanceCard(resource);
+  const moved = element("div");
   const columns = element("div.columns",
-    section("Agents", list),
+    element("div", moved, maintenance.card, section("Agents", list)),
     element("div", loss, section("Facts", known), section("Commands", commands), section("History", history)));
 
   let memory;
+  let forecast;
 
   const update = () => {
     const node = nodeOf(resource);
@@ -64,20 +69,25 @@ export function nodeScreen(resource) {
     const agents = [...cluster.agents.values()].filter((agent) => agent.node === resource);
     const state = nodeState(node);
     refill(sentence, `It ${/^(leads|votes|works)$/.test(state) ? "" : "is "}${state}, and has ${count(agents.length, "agent")}.`);
-    refill(problems, problemList(cluster.status.problems.filter((problem) => problem.subject === resource)));
-    refill(list, agentList(agents));
+    const own = cluster.status.problems.filter((problem) => problem.subject === resource);
+    refill(problems, problemList(own.toSorted((a, b) => (a.severity === "SEVERITY_HINT") - (b.severity === "SEVERITY_HINT"))));
+    // A drain or a loss outdates the forecast before the next poll.
+    const isCurrent = node.state === "STATE_ACTIVE" && forecast?.losses.length === agents.length;
+    refill(loss, isCurrent && section("If it were lost", lossOf(forecast)));
+    maintenance.update(node);
+    refill(list, agents.length > 0 ? agentList(agents) : element("p.dim", "None."));
     refill(known, factsOf(node, agents, memory));
-    refill(commands, ["get", "plan-loss", "drain"].map((verb) => command(`fleet-cluster node ${verb} ${node.displayName}`)));
+    refill(commands, ["get", "plan-loss", "may-stop"].map((verb) => command(`fleet-cluster node ${verb} ${node.displayName}`)));
   };
 
   const poll = async () => {
     if (!nodeOf(resource)) return;
-    const details = await read("node", resource);
+    const [details, { loss: last }] = await Promise.all([read("node", resource), read("loss-counts", resource).catch(() => ({}))]);
+    refill(moved, last && section("Its last loss", element("p", fenceWords(last), lossWords(resource, last))));
     memory = details.node?.node?.memory;
+    forecast = details.loss;
     update();
-    const isUp = nodeOf(resource)?.state === "STATE_ACTIVE";
-    refill(loss, isUp && details.loss && section("If it were lost", lossOf(details.loss)));
-    refill(history, eventList(details.events));
+    refill(history, historyList(details.history, `--node ${nodeOf(resource)?.displayName}`));
   };
   return { screen: element("div.screen", element("div.top", element("div", heading, sentence)), problems, columns), update, poll };
 }

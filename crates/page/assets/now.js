@@ -1,16 +1,21 @@
 // The first screen: the verdict, the problems, a square for each agent, and what has happened.
 // @ts-nocheck: this file is older than the type check.
 
-import { cluster, nodeOf } from "./cluster.js";
+import { cluster } from "./cluster.js";
 import { count, element, refill, section, since } from "./dom.js";
+import { lossWords } from "./loss.js";
 import {
   LOOKS, agentLink, agentList, happeningList, lookOf, nodeLink, nodeState, problemList, seriousProblems, square,
 } from "./parts.js";
+import { may, read } from "./server.js";
 
 // From this number of agents on, the squares are smaller.
 const MANY_AGENTS = 1500;
 // Up to this number of agents, the screen also lists them by name.
 const FEW_AGENTS = 24;
+// Most lost nodes whose agents the screen sums up.
+const LOSSES_MAX = 3;
+const POLL_MS = 2000;
 // Most tasks and most schedules that the screen lists.
 const WORK_ROWS = 8;
 // The looks of tasks, by state.
@@ -40,19 +45,23 @@ function figures(looks) {
   ];
 }
 
-// Returns a sentence about the agents, which says whether a loss mends itself.
-function story(looks) {
-  if (cluster.agents.size === 0) return "There are no agents yet. Create one with fleet-cluster agent create.";
-  const lost = cluster.happenings.find((it) => it.takeover?.agents > 0 && nodeOf(it.event.node)?.state === "STATE_FENCED");
-  if (!lost) {
-    const down = looks.parked + looks.waiting + looks.unwell;
-    const rest = [down > 0 && `${down} out of service`, looks.starting > 0 && `${looks.starting} starting`];
-    return `${[`${count(looks.ready, "agent")} ${looks.ready === 1 ? "is" : "are"} ready`, ...rest].filter(Boolean).join(", ")}.`;
+/** @type {() => Api.Node[]} */
+function lostNodes() {
+  return cluster.status.nodes.filter((node) => node.state === "STATE_FENCED");
+}
+
+// Returns sentences about the agents. `losses` has the current losses by node.
+function story(looks, losses) {
+  if (cluster.agents.size === 0) {
+    const way = may("CopyFleet") ? element("a.address", { href: "#new-fleet" }, "Create a fleet with a bot") : "Create one with fleet-cluster agent create";
+    return ["There are no agents yet. ", way, "."];
   }
-  const fenced = Date.parse(lost.event.eventTime);
-  const back = [...cluster.agents.values()].filter((it) => it.placed >= fenced && it.state === "ready").length;
-  const all = Number(lost.takeover.agents);
-  return `${lost.event.nodeDisplayName} is lost. ${Math.min(back, all)} of its ${count(all, "agent")} run elsewhere again.`;
+  const lost = lostNodes().filter((node) => losses.get(node.name)?.isCurrent);
+  if (lost.length > 0) return lost.map(({ name, displayName }) => element("span.loss", `${displayName} is lost. `, lossWords(name, losses.get(name))));
+  const down = looks.parked + looks.waiting;
+  // An agent that keeps crashing may serve just now.
+  const rest = [down > 0 && `${down} out of service`, looks.unwell > 0 && `${looks.unwell} in trouble`, looks.starting > 0 && `${looks.starting} starting`];
+  return `${[`${count(looks.ready, "agent")} ${looks.ready === 1 ? "is" : "are"} ready`, ...rest].filter(Boolean).join(", ")}.`;
 }
 
 // The squares of all agents, by node. A change touches only the squares of the changed agents.
@@ -95,7 +104,7 @@ class NodeMap {
   #describe(node) {
     const { label, load, whole } = this.#row(node.name);
     const state = nodeState(node);
-    whole.classList.toggle("bad", /^(lost|silent)/.test(state));
+    whole.classList.toggle("bad", /^(lost|down|silent)/.test(state));
     refill(label, element("b", nodeLink(node.name)), element("span.dim", state));
     const share = element("meter", { max: 100, value: node.loadPercent, "aria-hidden": "true" });
     refill(load, node.state === "STATE_ACTIVE" && [share, `${node.loadPercent} % promised`]);
@@ -135,7 +144,7 @@ function taskList() {
   const counts = Object.keys(TASK_LOOKS).filter(sum).map((state) => `${sum(state).toLocaleString("en")} ${state}`);
   const row = (task) => {
     const state = task.state.replace("STATE_", "").toLowerCase();
-    const title = [agentLink(shortened(task.agent)), ` ${state}`];
+    const title = [agentLink(shortened(task.agent)), ` ${task.reason === "REASON_OUTCOME_UNKNOWN" ? "has an unknown outcome" : state}`];
     return workRow(TASK_LOOKS[state] ?? "stopped", title, [shortened(task.name), task.stateMessage], since(Date.parse(task.createTime)));
   };
   return newestTasks.length > 0 && [
@@ -167,11 +176,12 @@ export function nowScreen() {
     element("div.columns",
       element("section", named, element("div.bar", element("h2", "Nodes"), legend), map.element, tasks, schedules),
       section("What happened", happenings)));
+  let losses = new Map();
   const update = (changed) => {
     const looks = Object.fromEntries(LOOKS.map((look) => [look, 0]));
     for (const agent of cluster.agents.values()) looks[lookOf(agent)] += 1;
     refill(heading, verdict());
-    refill(sentence, story(looks));
+    refill(sentence, story(looks, losses));
     refill(numbers, figures(looks));
     refill(problems, problemList(seriousProblems()));
     const entry = (look) => element("a", { href: `#find/${look}` }, square(look), `${looks[look].toLocaleString("en")} ${look}`);
@@ -183,7 +193,13 @@ export function nowScreen() {
     refill(named, isSmall && [element("h2", "Agents"), agentList([...cluster.agents.values()])]);
     map.update(changed);
   };
-  return { screen, update };
+  const poll = async () => {
+    const lossOf = async ({ name }) => [name, (await read("loss-counts", name).catch(() => ({}))).loss];
+    const latest = lostNodes().toSorted((a, b) => b.revision - a.revision).slice(0, LOSSES_MAX);
+    losses = new Map(await Promise.all(latest.map(lossOf)));
+    update([]);
+  };
+  return { screen, update, poll, pollMs: POLL_MS };
 }
 
 /**
@@ -203,14 +219,21 @@ export function problemsScreen() {
   return { screen: element("div.screen", element("div.top", heading), list, rest), update };
 }
 
+/** @type {(agent: {state: string, problem: string}) => string[]} Returns the words that describe an agent. */
+function termsOf(agent) {
+  const hasCrashed = ["backing-off", "crash-looping"].includes(agent.state) || agent.problem.includes("CRASH");
+  const ofProblem = agent.problem ? ["problem", ...agent.problem.toLowerCase().split("_").slice(1)] : [];
+  return [agent.state, lookOf(agent), ...ofProblem, ...hasCrashed ? ["crashed", "crashes", "crashing"] : []];
+}
+
 export function searchScreen(query) {
   const words = query.toLowerCase().split(/\s+/).filter(Boolean);
   const heading = element("h1");
   const list = element("div.list");
   const update = () => {
     const nodes = new Map(cluster.status.nodes.map((node) => [node.name, node.displayName]));
-    const has = (agent, word) => agent.name.includes(word)
-      || [agent.state, lookOf(agent), nodes.get(agent.node), agent.problem && "problem"].includes(word);
+    const has = (agent, word) => agent.name.includes(word) || nodes.get(agent.node) === word
+      || termsOf(agent).some((term) => term.startsWith(word));
     const found = [...cluster.agents.values()].filter((agent) => words.every((word) => has(agent, word)));
     refill(heading, `${count(found.length, "agent")} with “${query}”`);
     refill(list, agentList(found));

@@ -26,6 +26,11 @@ export function square(look) {
   return element(`i.square.${look}`);
 }
 
+/** @type {(advice: string) => import("./dom.js").Child} Shows the commands in the cluster's advice as code. */
+export function withCode(advice) {
+  return advice.split(/`([^`]+)`/).map((part, index) => index % 2 ? element("code", part) : part);
+}
+
 export function agentLink(name) {
   return element("a", { href: `#agents/${name}` }, name);
 }
@@ -86,10 +91,10 @@ export function problemList(problems, shownMax = PROBLEMS_MAX) {
       square({ SEVERITY_CRITICAL: "parked", SEVERITY_WARNING: "waiting" }[severity] ?? "stopped"),
       element("div",
         element("b", place ? element("a", { href: `#${place}` }, title) : title),
-        startTime && element("span.dim", " for ", since(Date.parse(startTime))),
+        startTime && element("span.dim", " · noticed ", since(Date.parse(startTime)), " ago"),
         element("p.dim", message),
         others.length > 0 && element("p", `Likewise ${others.slice(0, NAMED_MAX).join(", ")}`, unnamed),
-        element("p.dim.advice", action.replaceAll("`", ""))),
+        element("p.dim.advice", withCode(action))),
       command(problem.command));
   };
   const more = problems.length - shownMax;
@@ -102,7 +107,10 @@ export function takeoverChart({ event, takeover }, agents) {
   const fenced = Date.parse(event.eventTime);
   const lease = Number(takeover.leaseMs);
   const waited = Number(takeover.waitedMs);
-  const moved = agents.filter((agent) => agent.placed === fenced);
+  const placed = agents.filter((agent) => agent.placed === fenced);
+  const moved = placed.filter((agent) => agent.state !== "stopped");
+  // Agents that wait, or have moved again, are missing from the picture.
+  const isWhole = agents.length === 1 || placed.length === Number(takeover.agents);
   const returns = moved.filter((agent) => agent.ready).map((agent) => agent.ready - fenced + waited).sort((a, b) => a - b);
   const isUnderWay = moved.some((agent) => !agent.ready && lookOf(agent) === "starting");
   const last = isUnderWay ? cluster.now - fenced + waited : (returns.at(-1) ?? waited);
@@ -110,8 +118,8 @@ export function takeoverChart({ event, takeover }, agents) {
   const steps = returns.map((time, index) => `H${x(time)}V${(46 - 26 * (index + 1) / moved.length).toFixed(1)}`);
   const seconds = (milliseconds) => `${(milliseconds / 1000).toFixed(1)} s`;
   let end = "";
-  if (isUnderWay) end = ` ${returns.length} of ${moved.length} are ready.`;
-  else if (returns.length > 0) end = ` The last was ready at ${seconds(last)}.`;
+  if (isWhole && isUnderWay) end = ` ${returns.length} of ${moved.length} are ready.`;
+  else if (isWhole && returns.length > 0) end = ` The last was ready at ${seconds(last)}.`;
   const words = `By ${seconds(lease)} the lease had ended, and its agents with it. `
     + `At ${seconds(waited)} other nodes took over.${end}`;
   return element("figure.takeover",
@@ -133,8 +141,14 @@ function eventRow(event, others = 0, ...more) {
     ...more);
 }
 
-export function eventList(events) {
+function eventList(events) {
   return events.length > 0 ? events.map((event) => eventRow(event)) : element("li.dim", "Nothing has happened yet.");
+}
+
+/** @type {(history: Api.ListEventsResponse, filter: string) => import("./dom.js").Child} `filter` is that of `events`. */
+export function historyList({ events, nextPageToken }, filter) {
+  const all = command(`fleet-cluster events ${filter} --limit 1000`);
+  return [eventList(events), nextPageToken && element("li.commands", element("p.dim", `These are the latest ${events.length} events. For earlier ones:`), all)];
 }
 
 export function happeningList() {
@@ -150,9 +164,10 @@ export function happeningList() {
 
 // Returns the state of a node in one or two words.
 export function nodeState(node) {
-  if (node.state === "STATE_FENCED") return "lost";
+  if (node.state === "STATE_FENCED") return node.drain ? "down" : "lost";
   if (node.state === "STATE_JOINING") return "joining";
   if (node.leaseAge) return `silent ${parseInt(node.leaseAge)} s`;
+  if (node.drain?.agentsLeft === 0 && node.drain.homesLeft === 0) return "drained";
   if (node.schedulable !== "SCHEDULABLE_OPEN") return node.schedulable.replace("SCHEDULABLE_", "").toLowerCase();
   if (node.name === cluster.status.leader) return "leads";
   return node.role === "ROLE_VOTER" ? "votes" : "works";

@@ -14,6 +14,8 @@ const CHANGE_MAX_MS = 280000;
  * @typedef {{name: string, paused: boolean, next: string | null}} Schedule
  * @typedef {object} Data
  * @property {Api.GetActivityResponse} activity
+ * @property {import("./bill.js").Bill} bill
+ * @property {Api.GetLastLossResponse} loss
  * @property {OfFleet & {agent: Agent}} member
  * @property {OfFleet & {agents: Agent[], tasks: import("./tasks.js").Task[], schedules: Schedule[]}} fleet
  * @property {{sizes: Record<string, number>, summaries: Api.FleetSummary[], health: Health}} fleets
@@ -81,7 +83,7 @@ async function request(path, options) {
   if (answer.ok) return answer;
   const isOfProxy = !answer.headers.get("content-type")?.startsWith("text/plain");
   const message = isOfProxy ? "The service does not answer right now." : await answer.text();
-  return refuse(answer.status, message, answer.headers.get("fleet-reason"));
+  return refuse(answer.status, message, isOfProxy ? "PROXY" : answer.headers.get("fleet-reason"));
 }
 
 /** @type {() => Promise<boolean>} Returns true if people can log in at a provider. */
@@ -146,9 +148,10 @@ export async function act(agent, action, signal) {
  * @param {string} path
  * @param {AbortSignal} signal Ends the stream.
  * @param {{method: string}} [action]
+ * @param {number} [silenceMs] Longest wait for the next line.
  * @returns {AsyncGenerator<any>}
  */
-export async function* stream(path, signal, action) {
+export async function* stream(path, signal, action, silenceMs = SILENCE_MAX_MS) {
   const end = new AbortController();
   const abort = () => end.abort();
   signal.throwIfAborted();
@@ -161,7 +164,7 @@ export async function* stream(path, signal, action) {
     let rest = "";
     for (let part = await reader.read(); !part.done; part = await reader.read()) {
       clearTimeout(timer);
-      timer = setTimeout(abort, SILENCE_MAX_MS);
+      timer = setTimeout(abort, silenceMs);
       const lines = (rest + part.value).split("\n");
       rest = lines.pop() ?? "";
       for (const value of lines.filter(Boolean).map((line) => JSON.parse(line))) {

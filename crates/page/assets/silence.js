@@ -3,6 +3,7 @@
 
 import { cluster } from "./cluster.js";
 import { command, element, refill } from "./dom.js";
+import { withCode } from "./parts.js";
 import { read } from "./server.js";
 
 const POLL_MS = 500;
@@ -32,7 +33,7 @@ export function showSilence() {
   document.querySelector("main").hidden = isShown;
   refill(screen, isShown && element("div.login",
     element("h1", sentences.length > 0 ? "No leader answers" : "The state of the agents is unknown"),
-    sentences.map((sentence) => element("p", sentence.replaceAll("`", ""))),
+    sentences.map((sentence) => element("p", withCode(sentence))),
     command("fleet-cluster status")));
 }
 

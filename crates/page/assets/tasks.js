@@ -1,13 +1,16 @@
-// Lists the newest tasks of a fleet. A tap on a task shows its prompt and its result.
+// Lists the newest tasks of a fleet. A tap on a task shows its prompt and its result, or leads to its request.
 // @ts-nocheck: this file is older than the type check.
 
+import { endWords } from "./approvals.js";
 import { clock, count, element, refill } from "./dom.js";
 import { markdown } from "./markdown.js";
 import { square } from "./parts.js";
+import { linkButton } from "./screen.js";
 import { explain, read, visitor } from "./server.js";
 import { amount } from "./usage.js";
 
-/** @typedef {{name: string, title: string, agent: string, state: string, created: string, usage: import("./usage.js").Day}} Task */
+/** @typedef {{name: string, title: string, agent: string, state: string, reason: string, isRequest: boolean, created: string,
+ *   usage: import("./usage.js").Day}} Task */
 
 /** @type {Record<string, [string, string]>} Look and words for each state. */
 const STATES = {
@@ -44,16 +47,19 @@ export class TaskList {
 
   /** @type {(task: Task, currency: string) => HTMLDetailsElement} */
   #row(task, currency) {
-    const { name, title, state } = task;
+    const { name, title, state, reason, isRequest } = task;
     const row = this.#rows.get(name) ?? element("details", element("summary.entry"), element("div.talk"));
     const line = facts(task, currency);
-    if (row.dataset.state === state && row.dataset.line === line) return row;
-    Object.assign(row.dataset, { state, line });
-    const [look, words] = STATES[state] ?? ["stopped", state];
+    const [look, usual] = STATES[state] ?? ["stopped", state];
+    const hasOwnWords = isRequest || reason === "REASON_DECLINED";
+    const words = reason === "REASON_NEEDS_APPROVAL" ? "Needs approval" : (hasOwnWords && endWords(reason)) || usual;
+    if (row.dataset.words === words && row.dataset.line === line) return row;
+    Object.assign(row.dataset, { words, line });
     refill(row.firstChild, square(look), element("span", element("b", words), element("span.dim", ` · ${line}`),
       title && element("br"), title && element("bdi", title)));
     row.ontoggle = async () => {
-      if (row.open) refill(row.lastChild, await texts(name).catch((error) => element("p.bad", explain(error))));
+      if (isRequest) refill(row.lastChild, element("div.actions", linkButton(name, "Show the request")));
+      else if (row.open) refill(row.lastChild, await texts(name).catch((error) => element("p.bad", explain(error))));
     };
     row.ontoggle();
     return row;

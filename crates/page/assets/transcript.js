@@ -1,4 +1,4 @@
-// Loads and shows the messages of one conversation. Only answers are Markdown.
+// Loads and shows the messages of one conversation. Only the bot's texts are Markdown.
 
 import { button, element, moment } from "./dom.js";
 import { outcomeLine, report } from "./forms.js";
@@ -30,17 +30,20 @@ function toolCall(used) {
 }
 
 /** @type {(name: string, message: Api.ConversationMessage) => HTMLElement} */
-function messageRow(name, { author, createTime, text: stored, toolCalls, undelivered, kind, files }) {
+function messageRow(name, { author, createTime, text: stored, toolCalls, undelivered, kind, files, guest, guestName }) {
   const isStep = kind === "KIND_STEP";
   const text = !isStep && (files.length > 0 ? withoutFileNames(stored) : stored);
-  const about = [AUTHORS[author], KINDS[kind], moment(createTime)].filter(Boolean).join(" · ");
+  const rest = [KINDS[kind], moment(createTime)].filter(Boolean).join(" · ");
+  // The members of a group choose their names, so the id stays beside the name.
+  const member = author === "AUTHOR_GUEST" && guest && [guestName && [element("bdi", guestName), " · "], guest];
+  const about = [member || AUTHORS[author], rest && ` · ${rest}`];
   const bubble = author === "AUTHOR_OWNER" ? "div.bubble.own" : "div.bubble";
   return element(author === "AUTHOR_GUEST" ? "div.message" : "div.message.outgoing",
     isStep && stored && element("details.tool", element("summary", "Wrote a note (inner step)"), element("pre", stored)),
     toolCalls.map(toolCall),
     (text || files.length > 0) && element("p.hint", about),
     files.map((it) => guestFile(name, it)),
-    text && element(bubble, { dir: "auto" }, author === "AUTHOR_GUEST" ? text : markdown(text)),
+    text && element(bubble, { dir: "auto" }, author === "AUTHOR_BOT" ? markdown(text) : text),
     MARKS[undelivered] && element("p.bad", MARKS[undelivered]));
 }
 

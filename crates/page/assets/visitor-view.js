@@ -1,4 +1,4 @@
-// Draws the web chat. The shop's texts and all answers pass the renderer of the owner's inbox.
+// Draws the web chat. The shop's texts and the bot's answers pass the renderer of the owner's inbox.
 
 import { element } from "./dom.js";
 import { markdown } from "./markdown.js";
@@ -18,10 +18,11 @@ const ICONS = {
 // Distance from the end within which the chat follows new messages, in pixels.
 const FOLLOW_PX = 80;
 
-/** @type {Record<string, unknown>} */
-const stated = JSON.parse(document.querySelector("#look")?.textContent ?? "") ?? {};
+/** @type {Record<string, unknown> | null} Is null if the bot was away when the page loaded. */
+const stated = JSON.parse(document.querySelector("#look")?.textContent ?? "");
+export const HAS_LOOK = stated !== null;
 const [title, color, greeting, notice] = ["title", "color", "greeting", "notice"]
-  .map((it) => String(stated[it] || ""));
+  .map((it) => String(stated?.[it] || ""));
 export const TITLE = title || TEXTS.chat;
 export const COLOR = /^#[\da-f]{6}$/.test(color) ? color : "#14609c";
 
@@ -41,7 +42,7 @@ function row({ id, text, own, is_by_person: isByPerson }) {
   const author = own ? "you" : isByPerson ? "person" : "bot";
   return element(`div.row.${own ? "own" : author}`, { "data-id": id },
     element("b", author === "person" && icon("person"), TEXTS[author]),
-    element("div.bubble", { dir: "auto" }, own ? text : markdown(text)));
+    element("div.bubble", { dir: "auto" }, author === "bot" ? markdown(text) : text));
 }
 
 export const field = element("textarea.field",

@@ -1,6 +1,7 @@
 // The web chat in a visitor's browser: talks to the bot, and to `widget.js` on the shop's page.
 //
 // The browser keeps the visitor's secret, and each message until the bot has confirmed it.
+// All tabs share these messages, and any tab sends them. The bot drops a repeat by its id.
 
 import { TEXTS } from "./visitor-texts.js";
 import * as view from "./visitor-view.js";
@@ -9,6 +10,7 @@ import * as view from "./visitor-view.js";
 
 const ADDRESS = location.pathname.replace(/\/$/, "");
 const READ_KEY = `${ADDRESS} read`;
+const DRAFT_KEY = `${ADDRESS} draft`;
 const QUIET_WAIT_S = 50;
 // A short wait soon notices that this node has died.
 const BUSY_WAIT_S = 3;
@@ -36,6 +38,8 @@ let busyUntil = Date.now() + BUSY_MS;
 let refusal = "";
 let trouble = "";
 let isClosed = false;
+let isSending = false;
+let isStored = true;
 let isVisible = parent === window;
 let readId = "";
 let interruption = new AbortController();
@@ -49,7 +53,32 @@ function withStorage(work) {
   }
 }
 
-const save = () => withStorage(() => localStorage.setItem(ADDRESS, JSON.stringify(kept)));
+/** @type {() => void} After a failed write, the storage lacks messages of this tab. */
+const load = () => withStorage(() => isStored && Object.assign(kept, JSON.parse(localStorage.getItem(ADDRESS) ?? "{}")));
+
+/** @type {(change: (unsent: Message[]) => Message[]) => void} Keeps what other tabs have added. */
+function changeUnsent(change) {
+  load();
+  kept.unsent = change(kept.unsent);
+  isStored = false;
+  withStorage(() => {
+    localStorage.setItem(ADDRESS, JSON.stringify(kept));
+    isStored = true;
+  });
+}
+
+/** @type {() => void} The shop's next page loads this frame again. */
+const saveDraft = () => withStorage(() => sessionStorage.setItem(DRAFT_KEY, field.value));
+
+/** @type {(status?: number) => string} */
+const refusalOf = (status) => (status === 403 ? TEXTS.declined : TEXTS.refused);
+
+/** @type {() => void} Ends a wait, but no request that carries a message. */
+function sendSoon() {
+  if (kept.unsent.length === 0) return;
+  busyUntil = Date.now() + BUSY_MS;
+  if (!isSending) interruption.abort("message");
+}
 
 /** @type {() => number} Also marks the answers as read while the visitor sees them. */
 function countUnread() {
@@ -100,8 +129,9 @@ async function send(message, slackS) {
   // A bot that is stopped, for example for a restore, answers 404 until it is back.
   if (response.status >= 500 || response.status === 404) throw new Error();
   if (!response.ok) {
-    refusal = TEXTS.refused;
+    refusal = refusalOf(response.status);
     field.value = [field.value, message.text].filter(Boolean).join("\n");
+    saveDraft();
   } else if (messages.every((it) => it.id !== message.id)) {
     messages.push(message);
     state.is_writing = !state.is_taken_over;
@@ -110,8 +140,7 @@ async function send(message, slackS) {
     unchangedAt = undefined;
     isEmpty = false;
   }
-  kept.unsent.shift();
-  save();
+  changeUnsent((all) => all.filter((it) => it.id !== message.id));
 }
 
 /** @type {(slackS: number) => Promise<void>} */
@@ -127,6 +156,13 @@ async function receive(slackS) {
   state = news.state;
 }
 
+/** @type {() => Promise<void>} The notice and the title come only with the page. */
+async function reloadWithLook() {
+  if (!isStored) return;
+  if (!(await fetch(ADDRESS)).ok) throw new Error();
+  location.reload();
+}
+
 /** @type {(ms: number) => Promise<unknown>} A new message ends the pause. */
 const pause = (ms) => new Promise((resume) => {
   (interruption = new AbortController()).signal.onabort = resume;
@@ -138,7 +174,9 @@ async function keepTalking() {
   for (let failures = 0; ;) {
     const slackS = SLACK_S * Math.min(4, 1 + failures);
     try {
-      await (kept.unsent.length > 0 ? send(kept.unsent[0], slackS) : receive(slackS));
+      isSending = kept.unsent.length > 0;
+      await (isSending ? send(kept.unsent[0], slackS) : receive(slackS)).finally(() => (isSending = false));
+      if (!view.HAS_LOOK) await reloadWithLook();
       failures = 0;
       trouble = "";
       draw();
@@ -178,7 +216,7 @@ view.contactForm.addEventListener("submit", async (event) => {
   const address = withPlainDigits(written);
   const response = await request({ name, address }, AbortSignal.timeout(CONTACT_MS))
     .catch(() => undefined);
-  refusal = response?.ok ? "" : TEXTS.refused;
+  refusal = response?.ok ? "" : refusalOf(response?.status);
   if (response?.ok) {
     Object.assign(state, { name, address });
     view.showContactForm(false);
@@ -191,12 +229,13 @@ view.composer.addEventListener("submit", (event) => {
   const text = wellFormed(field.value);
   if (!text) return;
   field.value = field.dir = refusal = "";
-  busyUntil = Date.now() + BUSY_MS;
-  if (kept.unsent.push({ id: random(), text, own: true }) === 1) interruption.abort("message");
-  save();
+  changeUnsent((all) => [...all, { id: random(), text, own: true }]);
+  saveDraft();
+  sendSoon();
   draw();
   field.focus();
 });
+field.addEventListener("input", saveDraft);
 field.addEventListener("keydown", (event) => {
   if (event.key !== "Enter" || event.shiftKey || event.isComposing) return;
   event.preventDefault();
@@ -212,10 +251,17 @@ addEventListener("message", ({ source, data }) => {
   if (data.takesFocus) focusField();
   draw();
 });
-for (const name of ["storage", "visibilitychange"]) addEventListener(name, draw);
+addEventListener("visibilitychange", draw);
+addEventListener("storage", () => {
+  load();
+  sendSoon();
+  draw();
+});
 
-withStorage(() => Object.assign(kept, JSON.parse(localStorage.getItem(ADDRESS) ?? "{}")));
-save();
+changeUnsent((all) => all);
+withStorage(() => (field.value = sessionStorage.getItem(DRAFT_KEY) ?? ""));
+if (field.value) field.dir = "auto";
+if (!view.HAS_LOOK) trouble = TEXTS.connecting;
 draw();
 if (isVisible) focusField();
 void keepTalking();

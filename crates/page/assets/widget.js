@@ -5,6 +5,8 @@
   const address = new URL(tag.dataset.bot ?? "", tag.src);
   const KEY = `fleet-chat ${address.href}`;
   const LISTENS_MS = 30 * 86400000;
+  // Pauses after a frame has failed, and longest wait for a frame whose node does not answer at all.
+  const RETRY_MS = { open: 4000, closed: 60000, silent: 20000 };
   const PHONE = matchMedia("(max-width: 480px), (max-height: 480px)");
   const SHAPES = {
     closed: "M5 4h14a2 2 0 012 2v9a2 2 0 01-2 2h-8l-5 4v-4H5a2 2 0 01-2-2V6a2 2 0 012-2z",
@@ -12,6 +14,22 @@
   };
   /** @type {Record<string, string>} Made by a model. The other languages say "Chat". */
   const NAMES = { ar: "محادثة", ja: "チャット", ru: "Чат", tr: "Sohbet", zh: "在线咨询" };
+  /** @type {Record<string, string>} Made by a model, for the languages of the chat. */
+  const AWAY = {
+    en: "The chat does not answer right now. We keep trying.",
+    ar: "المحادثة لا تستجيب حاليًا. سنواصل المحاولة.",
+    de: "Der Chat antwortet gerade nicht. Wir versuchen es weiter.",
+    es: "El chat no responde ahora. Seguimos intentándolo.",
+    fr: "Le chat ne répond pas pour le moment. Nous réessayons.",
+    it: "La chat non risponde al momento. Continuiamo a provare.",
+    ja: "チャットは現在応答していません。接続を試み続けます。",
+    nl: "De chat reageert nu niet. We blijven het proberen.",
+    pt: "O chat não responde agora. Continuamos tentando.",
+    ru: "Чат сейчас не отвечает. Мы продолжаем подключаться.",
+    tr: "Sohbet şu anda yanıt vermiyor. Denemeye devam ediyoruz.",
+    zh: "聊天暂时没有响应，我们会继续尝试。",
+  };
+  const away = navigator.languages.map((it) => AWAY[it.slice(0, 2)]).find(Boolean) ?? AWAY.en;
   const label = tag.dataset.label ?? NAMES[navigator.language.slice(0, 2)] ?? "Chat";
 
   /** @type {(work: () => any) => any} A browser may refuse storage. */
@@ -28,11 +46,14 @@
   let isOpen = Boolean(attempt(() => sessionStorage[KEY]));
   let isReady = false;
   let takesFocus = false;
+  let retry = 0;
+  let patience = 0;
   let shown = { color: tag.dataset.color ?? "#14609c", unread: 0, news: "", ...kept };
 
   const frame = Object.assign(document.createElement("iframe"), { title: label });
   const toggle = Object.assign(document.createElement("button"), { type: "button" });
   const badge = document.createElement("span");
+  const note = Object.assign(document.createElement("div"), { role: "status", dir: "auto" });
   const [icon, shape] = ["svg", "path"]
     .map((it) => document.createElementNS("http://www.w3.org/2000/svg", it));
   icon.setAttribute("viewBox", "0 0 24 24");
@@ -45,12 +66,16 @@
     const corner = `all: revert; position: fixed; inset-inline-end: 16px; z-index: 2147483647;
       border: 0; box-shadow: 0 4px 24px #0005;`;
     const isCovered = isOpen && isReady && PHONE.matches;
-    // A frame that has failed has no button of its own, so it must not cover this one.
     const place = isCovered ? "inset: 0; width: 100%; height: 100%"
       : `bottom: 84px; width: min(400px, 100vw - 32px); height: min(640px, 100dvh - 100px);
         border-radius: 16px`;
     frame.style.cssText = `${corner} ${place}; background: Canvas;
-      display: ${isOpen ? "block" : "none"}`;
+      display: ${isOpen && isReady ? "block" : "none"}`;
+    note.style.cssText = `${corner} bottom: 84px; max-width: min(300px, 100vw - 64px); padding: 16px;
+      border-radius: 16px; background: #fff; color: #1b1d21; font: 16px/1.45 system-ui, sans-serif;
+      display: ${isOpen && !isReady ? "block" : "none"}`;
+    // On a phone, Back must close the chat, and not change the page behind it.
+    if (isCovered && !history.state?.[KEY]) history.pushState({ ...history.state, [KEY]: true }, "");
     toggle.style.cssText = `${corner} bottom: 16px; display: ${isCovered ? "none" : "flex"};
       align-items: center; gap: 8px; height: 56px; padding: 0 ${tag.dataset.label ? 20 : 15}px;
       border-radius: 28px; font: 600 16px system-ui, sans-serif; cursor: pointer`;
@@ -69,9 +94,20 @@
     toggle.setAttribute("aria-expanded", String(isOpen));
   };
 
+  /** @type {(ms: number) => void} */
+  const loadAfter = (ms) => {
+    clearTimeout(retry);
+    retry = setTimeout(() => isReady || load(), isOpen ? ms : RETRY_MS.closed);
+  };
+
   const load = () => {
+    // A frame that is added anew leaves the history alone.
+    frame.remove();
     frame.src = address.href;
-    if (!frame.isConnected) toggle.after(frame);
+    toggle.after(frame);
+    note.textContent ||= "…";
+    patience ||= setTimeout(() => (note.textContent = away), RETRY_MS.open);
+    loadAfter(RETRY_MS.silent);
   };
 
   const tellFrame = () => {
@@ -88,7 +124,9 @@
     draw();
     if (isReady) tellFrame();
     else if (isOpen) load();
-    if (!isOpen) toggle.focus();
+    if (isOpen) return;
+    toggle.focus();
+    if (history.state?.[KEY]) history.back();
   };
 
   addEventListener("message", ({ source, origin, data }) => {
@@ -104,11 +142,13 @@
     if (isFirst) tellFrame();
   });
   toggle.addEventListener("click", () => setOpen(!isOpen));
+  frame.addEventListener("load", () => loadAfter(RETRY_MS.open));
+  addEventListener("popstate", () => isOpen && PHONE.matches && !history.state?.[KEY] && setOpen(false));
   PHONE.addEventListener("change", draw);
 
   const start = () => {
     draw();
-    document.body.append(toggle);
+    document.body.append(toggle, note);
     if (isOpen) openedAt = Date.now();
     if (isOpen || (kept && Date.now() < openedAt + LISTENS_MS)) load();
   };

@@ -2,14 +2,14 @@
 
 use fleet_client::{
     Client, call,
-    lookup::{display_agent, get_agent, read_log, rest_name},
+    lookup::{display_agent, get_agent, last_loss, read_log, rest_name},
     silence::KnownNodes,
     watch,
 };
 use fleet_proto::{
     json::to_json,
     v1::{
-        AgentSummary, ListEventsRequest, ListUsageRequest, PlanNodeLossRequest,
+        AgentSummary, GetLastLossRequest, ListEventsRequest, ListUsageRequest, PlanNodeLossRequest,
         TailAgentLogsRequest, WatchResponse, event_service_client::EventServiceClient,
         node_service_client::NodeServiceClient, usage_service_client::UsageServiceClient,
     },
@@ -77,7 +77,7 @@ pub(crate) async fn changes(
 async fn events(client: &Client, filter: ListEventsRequest) -> Result<Value, Status> {
     let request = ListEventsRequest { page_size: EVENTS, ..filter };
     let events = call!(client, EventServiceClient::list_events, request).await?;
-    Ok(to_json("fleet.v1.ListEventsResponse", &events)["events"].take())
+    Ok(to_json("fleet.v1.ListEventsResponse", &events))
 }
 
 /// Returns the usage of an agent; null if it is unknown.
@@ -106,7 +106,7 @@ pub(crate) async fn agent(client: &Client, name: &str) -> Result<Value, Status> 
         "runtime": spec.runtime,
         "class": short(spec.class().as_str_name()),
         "model": spec.model,
-        "events": events(client, filter).await?,
+        "history": events(client, filter).await?,
         "usage": usage(client, name).await?,
     }))
 }
@@ -121,8 +121,14 @@ pub(crate) async fn node(client: &Client, name: &str) -> Result<Value, Status> {
     Ok(json!({
         "node": node.map(|node| to_json("fleet.v1.GetNodeResponse", &node)),
         "loss": loss.map(|loss| to_json("fleet.v1.PlanNodeLossResponse", &loss)),
-        "events": events(client, filter).await?,
+        "history": events(client, filter).await?,
     }))
+}
+
+/// Returns the latest loss of a node.
+pub(crate) async fn loss(client: &Client, name: &str, only_counts: bool) -> Result<Value, Status> {
+    let request = GetLastLossRequest { name: name.into(), only_counts };
+    Ok(to_json("fleet.v1.GetLastLossResponse", &last_loss(client, &request).await?))
 }
 
 /// Returns the last lines of an agent's log, with visible control characters.

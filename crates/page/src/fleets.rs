@@ -18,8 +18,8 @@ use fleet_proto::{
         Schedule, TailAgentLogsRequest, Task, TokenCounts, WatchActionsRequest,
         access_service_client::AccessServiceClient, action_service_client::ActionServiceClient,
         agent::DesiredState, agent_service_client::AgentServiceClient,
-        hosting_service_client::HostingServiceClient, task_service_client::TaskServiceClient,
-        usage_service_client::UsageServiceClient,
+        hosting_service_client::HostingServiceClient, task::Reason as TaskReason,
+        task_service_client::TaskServiceClient, usage_service_client::UsageServiceClient,
     },
 };
 use fleet_text::{
@@ -183,6 +183,8 @@ async fn tasks(client: &Client, parent: &str, reads_texts: bool) -> Result<Value
             "usage": usage,
             "agent": last(&task.agent),
             "state": short(task.state().as_str_name()),
+            "reason": task.reason().as_str_name(),
+            "isRequest": !task.tool.is_empty() || task.reason() == TaskReason::NeedsApproval,
             "created": task.create_time.map(|it| it.to_string()),
         })
     };

@@ -6,13 +6,14 @@
 //!   the answers.
 //! - `tickets.rs` issues the read-only links, and `login.rs` sends browsers to a login provider.
 //! - `visitors.rs` connects to the cluster with the token of each browser's own grant.
-//! - `session.rs` decides who gets the data of `fleets.rs` and of `data.rs`.
+//! - `session.rs` decides who gets the data of `fleets.rs`, `bill.rs` and `data.rs`.
 //! - `calls.rs` makes any unary call, and `actions.rs` the calls that stream or wait.
 //! - `listener.rs` and `certificate.rs` accept the connections of `fleet-cluster web`.
 #![forbid(unsafe_code)]
 
 mod actions;
 mod answers;
+mod bill;
 mod calls;
 pub mod certificate;
 pub mod chat;

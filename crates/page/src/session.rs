@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use crate::{answers::Content, data, fleets, tickets::Rights, visitors::Visitor};
+use crate::{answers::Content, bill, data, fleets, tickets::Rights, visitors::Visitor};
 
 /// Longest wait for the present rights of a visitor, before the page uses the known rights.
 const IDENTIFYING_MAX: Duration = Duration::from_secs(2);
@@ -74,6 +74,7 @@ impl Session {
             "fleets" => fleets::list(&self.visitor).await?,
             "fleet" => fleets::fleet(&self.visitor, name, self.is_holder()).await?,
             "member" => fleets::member(&self.visitor, name).await?,
+            "bill" => bill::of_month(client, name).await?,
             "activity" => fleets::activity(client, name).await?,
             "task" if !self.is_holder() => return deny("Results need the link of a grant."),
             "task" => fleets::task(client, name).await?,
@@ -100,6 +101,7 @@ impl Session {
             "silence" => nodes.explain_if_leaderless(client).await.into(),
             "agent" => data::agent(client, name).await?,
             "node" => data::node(client, name).await?,
+            "loss" | "loss-counts" => data::loss(client, name, kind == "loss-counts").await?,
             _ => return Err(Status::not_found("there is no such data")),
         }))
     }

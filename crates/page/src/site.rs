@@ -90,10 +90,11 @@ pub struct Site {
     streams: Arc<Semaphore>,
 }
 
-/// Returns the value of a cookie.
+/// Returns the value of a cookie. A site beside the page can add cookies that are not ASCII.
 pub(crate) fn cookie<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
-    let mut all = text_of(head, header::COOKIE).split(';');
-    all.find_map(|it| it.trim().strip_prefix(name)?.strip_prefix('='))
+    let all = head.headers.get(header::COOKIE)?.as_bytes().split(|byte| *byte == b';');
+    let mut all = all.filter_map(|it| str::from_utf8(it.trim_ascii()).ok());
+    all.find_map(|it| it.strip_prefix(name)?.strip_prefix('='))
 }
 
 fn text_of(head: &Parts, name: impl header::AsHeaderName) -> &str {
@@ -278,7 +279,8 @@ impl Site {
         let request: OwnedSemaphorePermit = permit(&session.visitor.requests)?;
         let (kind, rest) = path[1..].split_once('/').unwrap_or_default();
         if kind != "data" && !session.acts {
-            return Err(Status::permission_denied("This link only looks."));
+            let why: &str = "This link only looks. To act, serve the page with --actions.";
+            return Err(Status::permission_denied(why));
         }
         let slow = |_| Status::invalid_argument("The request arrived too slowly.");
         let bytes_max =

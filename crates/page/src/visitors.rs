@@ -96,7 +96,9 @@ impl Visitor {
 
     /// Returns false if the cluster is known to refuse a method.
     pub(crate) fn may_call(&self, method: &str) -> bool {
-        self.known().is_none_or(|it| it.methods.iter().any(|it| it == method))
+        // The list is empty for a certificate until a leader has answered.
+        self.known()
+            .is_none_or(|it| it.methods.is_empty() || it.methods.iter().any(|it| it == method))
     }
 
     /// Returns the fleets of the grant: empty for the whole cluster, and none while unknown.

@@ -229,9 +229,12 @@ impl Launcher {
         self.launch_with(key, spec, log.open()?.into(), group).await
     }
 
-    /// Starts `spec` in `group`. `output` is the log of an agent, or the socket of a command's
-    /// reaper.
-    pub(crate) async fn launch_with(
+    /// Starts `spec` in `group`. `output` is the log of an agent, the pipe of a build, or the
+    /// socket of a command's reaper.
+    ///
+    /// # Errors
+    /// When the process cannot be created.
+    pub async fn launch_with(
         &self,
         key: &str,
         spec: &LaunchSpec,

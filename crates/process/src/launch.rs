@@ -226,7 +226,7 @@ fn drop_root(uid: u32, groups: &[Gid]) -> nix::Result<()> {
 /// The Rust runtime ignores `SIGPIPE`, and a shell that starts the guard in the background ignores
 /// `SIGINT`. A program would otherwise ignore these signals, too.
 #[allow(unsafe_code, reason = "no library offers close_range or names real-time signals")]
-fn detach() -> io::Result<()> {
+pub(crate) fn detach() -> io::Result<()> {
     setsid()?;
     if io::stdin().is_terminal() {
         ioctl_tiocsctty(io::stdin())?;
@@ -258,7 +258,7 @@ fn said(why: &io::Error, code: u8) -> ExitCode {
 
 /// Limits a resource to `most`, or to the system's limit if that is lower. 0 means no limit of
 /// ours.
-fn bound(resource: Resource, most: u32) -> nix::Result<()> {
+pub(crate) fn bound(resource: Resource, most: u32) -> nix::Result<()> {
     if most == 0 {
         return Ok(());
     }

@@ -49,9 +49,9 @@ use crate::{
 /// Exit code of a shell for a program that does not exist.
 const NO_PROGRAM: u8 = 127;
 /// Exit code of a shell for a program that cannot be executed.
-const NOT_EXECUTED: u8 = 126;
+pub(crate) const NOT_EXECUTED: u8 = 126;
 /// Number that a shell adds to a signal to get the exit code of a killed command.
-const SIGNALLED: i32 = 128;
+pub(crate) const SIGNALLED: i32 = 128;
 /// Longest pause between two searches for descendants, in milliseconds. No signal announces an
 /// orphan whose parent was not a child of the reaper.
 const SEARCH_PAUSE_MS: u8 = 20;
@@ -125,7 +125,10 @@ fn become_command(
 
 /// Executes a program from the `PATH` of `environment`. Returns the error and a shell's exit code
 /// for the error.
-fn execute(command: &[String], environment: &BTreeMap<String, String>) -> (io::Error, u8) {
+pub(crate) fn execute(
+    command: &[String],
+    environment: &BTreeMap<String, String>,
+) -> (io::Error, u8) {
     let error = match command.split_first() {
         Some((program, rest)) => {
             Command::new(program).args(rest).env_clear().envs(environment).exec()
@@ -222,7 +225,7 @@ impl Reaper {
 }
 
 /// Waits for one of `events`. An interruption is no error, because all callers wait in a loop.
-fn wait_for(events: &mut [PollFd<'_>], patience: PollTimeout) -> io::Result<()> {
+pub(crate) fn wait_for(events: &mut [PollFd<'_>], patience: PollTimeout) -> io::Result<()> {
     match poll(events, patience) {
         Ok(_) | Err(Errno::EINTR) => Ok(()),
         Err(error) => Err(error.into()),

@@ -28,7 +28,7 @@ use crate::private_run;
 
 /// Landlock version for all agents. Version 5 added ioctls of devices, version 6 signals and
 /// abstract sockets. <https://docs.kernel.org/userspace-api/landlock.html>
-const LANDLOCK: ABI = ABI::V6;
+pub(crate) const LANDLOCK: ABI = ABI::V6;
 /// Least size of an agent's `/tmp` and of its `/dev/shm`, in bytes. Both count as the agent's
 /// memory, so a higher memory limit is their size.
 const SCRATCH_BYTES_MIN: u64 = 64 << 20;
@@ -207,7 +207,7 @@ fn allowed(is_dir: bool, access: BitFlags<AccessFs>) -> BitFlags<AccessFs> {
     if is_dir { access } else { access & AccessFs::from_file(LANDLOCK) }
 }
 
-fn allow(
+pub(crate) fn allow(
     mut ruleset: RulesetCreated,
     paths: impl Iterator<Item = (impl AsRef<Path>, BitFlags<AccessFs>)>,
 ) -> io::Result<RulesetCreated> {
@@ -303,6 +303,11 @@ pub fn landlock_version() -> usize {
     [ABI::V1, ABI::V2, ABI::V3, ABI::V4, ABI::V5, LANDLOCK].into_iter().take_while(offers).count()
 }
 
+/// Returns whether this kernel can confine the commands of a bot's guests.
+pub fn confines_guests() -> bool {
+    landlock_lacks(landlock_version()).is_none()
+}
+
 /// Returns whether this kernel also keeps a limited agent from Unix sockets outside `/run`.
 pub fn hides_all_sockets() -> bool {
     let strict = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
@@ -310,6 +315,8 @@ pub fn hides_all_sockets() -> bool {
 }
 
 /// Describes the rules that a version of Landlock lacks; none if it has all rules.
+///
+/// Each text begins with "Landlock", by which placement knows the nodes without sandboxes.
 fn landlock_lacks(version: usize) -> Option<String> {
     /// Rules with the version that added them.
     const LATER_RULES: [(usize, &str); 4] = [
@@ -376,6 +383,7 @@ mod tests {
         assert!(landlock_lacks(5).unwrap().ends_with("rules for signals and abstract sockets"));
         assert!(landlock_lacks(0).unwrap().contains("only their uids"));
         assert_eq!(landlock_lacks(6), None);
+        assert!((0..6).all(|it| landlock_lacks(it).unwrap().starts_with("Landlock")));
     }
 
     #[test]

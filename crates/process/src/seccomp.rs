@@ -78,7 +78,7 @@ const PROTOCOLS: &[i32] = &[libc::IPPROTO_MPTCP, IPPROTO_SMC];
 /// From `linux/in.h`.
 const IPPROTO_SMC: i32 = 256;
 
-fn when(
+pub(crate) fn when(
     argument: u8,
     operator: SeccompCmpOp,
     value: i32,
@@ -89,11 +89,14 @@ fn when(
 }
 
 /// Builds a filter that denies system calls: those without a rule always, and the others when their
-/// arguments match a rule.
-fn filter(denied: BTreeMap<i64, Vec<SeccompRule>>) -> Result<BpfProgram, seccompiler::Error> {
-    let eperm = SeccompAction::Errno(libc::EPERM.cast_unsigned());
+/// arguments match a rule. They fail with `errno`, and seem to succeed if that is 0.
+pub(crate) fn filter(
+    denied: BTreeMap<i64, Vec<SeccompRule>>,
+    errno: i32,
+) -> Result<BpfProgram, seccompiler::Error> {
+    let answer = SeccompAction::Errno(errno.cast_unsigned());
     let arch = std::env::consts::ARCH.try_into()?;
-    Ok(SeccompFilter::new(denied, SeccompAction::Allow, eperm, arch)?.try_into()?)
+    Ok(SeccompFilter::new(denied, SeccompAction::Allow, answer, arch)?.try_into()?)
 }
 
 /// First system call number of the x32 convention, which offers the same calls under numbers of its
@@ -104,11 +107,11 @@ const X32: u32 = 0x4000_0000;
 ///
 /// - `clone3`, because its flags are in memory, which a filter cannot read. Libraries fall back to
 ///   `clone`.
-/// - All calls of the x32 convention.
+/// - All calls from the number `first` on, such as those of the x32 convention.
 ///
 /// [`filter`] can neither return a second error nor compare ranges, so these are plain instructions
 /// of the BSD packet filter. `if_so` and `if_not` are the numbers of instructions to skip.
-fn unknown() -> io::Result<BpfProgram> {
+pub(crate) fn unknown(first: u32) -> io::Result<BpfProgram> {
     let step = |code: u32, if_so, if_not, value| {
         let code = u16::try_from(code).map_err(io::Error::other)?;
         io::Result::Ok(sock_filter { code, jt: if_so, jf: if_not, k: value })
@@ -118,7 +121,7 @@ fn unknown() -> io::Result<BpfProgram> {
     let enosys = libc::SECCOMP_RET_ERRNO | libc::ENOSYS.cast_unsigned();
     Ok(vec![
         step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, number)?,
-        step(libc::BPF_JMP | libc::BPF_JGE | libc::BPF_K, 1, 0, X32)?,
+        step(libc::BPF_JMP | libc::BPF_JGE | libc::BPF_K, 1, 0, first)?,
         step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 1, clone3)?,
         step(libc::BPF_RET | libc::BPF_K, 0, 0, enosys)?,
     ])
@@ -135,12 +138,12 @@ fn harmful() -> Result<BpfProgram, seccompiler::Error> {
     let mut denied: BTreeMap<_, _> = DENIED.iter().map(|call| (*call, Vec::new())).collect();
     denied.insert(libc::SYS_clone, namespaces.collect::<Result<_, _>>()?);
     denied.insert(libc::SYS_socket, families.chain(protocols).collect::<Result<_, _>>()?);
-    filter(denied)
+    filter(denied, libc::EPERM)
 }
 
 /// Builds the filter for agents. It is one program, because the kernel compiles each at every start.
 pub(crate) fn denied() -> io::Result<[BpfProgram; 1]> {
-    Ok([[unknown()?, harmful().map_err(io::Error::other)?].concat()])
+    Ok([[unknown(X32)?, harmful().map_err(io::Error::other)?].concat()])
 }
 
 /// Installs filters for this process and every program it executes. A call is allowed if all

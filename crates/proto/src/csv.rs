@@ -79,8 +79,12 @@ pub fn transcripts(all: &[Transcript], bytes_max: usize) -> Option<String> {
     let mut rows = String::new();
     for Transcript { conversation, messages } in all {
         let chat = conversation.clone().unwrap_or_default();
-        let names = [&*chat.id, &chat.guest, &chat.guest_name].map(prose_field).join(",");
         for message in messages {
+            let [guest, name] = match chat.is_group {
+                true => [&message.guest, &message.guest_name],
+                false => [&chat.guest, &chat.guest_name],
+            };
+            let names = [&*chat.id, guest, name].map(prose_field).join(",");
             let time = message.create_time.map(|it| it.to_string()).unwrap_or_default();
             let undelivered = message.undelivered_name().unwrap_or_default();
             let has_text = !message.text.is_empty() || message.tool_calls.is_empty();

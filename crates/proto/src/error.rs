@@ -163,6 +163,14 @@ pub fn is_parked(status: &Status) -> bool {
     metadata(status, "parked").is_some()
 }
 
+/// Marks a refusal as that of an agent which restarts, starts or moves, and so will be back.
+pub const RETURNING: (&str, &str) = ("returning", "true");
+
+/// Returns whether a refusal has the mark [`RETURNING`].
+pub fn is_returning(status: &Status) -> bool {
+    metadata(status, RETURNING.0).is_some()
+}
+
 /// Returns all metadata of a status.
 pub fn all_metadata(status: &Status) -> HashMap<String, String> {
     status.get_details_error_info().map(|info| info.metadata).unwrap_or_default()

@@ -33,14 +33,19 @@ pub fn link(page_host: &str, bot: &AgentId, conversation: &str) -> String {
     format!("https://{page_host}/#{}/chats/{id}", resource::agent(bot))
 }
 
-/// Returns the words that ask an owner for a decision. They quote neither guest nor arguments,
-/// because no erasure reaches the owner's chat.
+/// Returns the words that ask an owner for a decision.
 pub fn approval_needed(subject: &str, task: &str, page_host: Option<&str>) -> String {
+    about_request(&format!("{subject} needs your approval."), task, page_host)
+}
+
+/// Adds the way to a request to words for an owner. The words must quote neither guest nor
+/// arguments, because no erasure reaches the owner's chat.
+pub fn about_request(words: &str, task: &str, page_host: Option<&str>) -> String {
     let place: String = match page_host {
         Some(host) => format!("https://{host}/#{task}"),
         None => format!("`fleet-cluster task get {}` shows it.", resource::shortened(task)),
     };
-    format!("{subject} needs your approval.\n{place}")
+    format!("{words}\n{place}")
 }
 
 #[cfg(test)]

@@ -144,6 +144,7 @@ fn hide_values(message: &mut DynamicMessage) {
         message.clear_field_by_name("config_json");
         message.clear_field_by_name("command");
         message.clear_field_by_name("setup");
+        message.clear_field_by_name("build");
         if let Some(Value::Map(variables)) = message.get_field_by_name_mut("environment") {
             variables.values_mut().for_each(|value| *value = Value::String(String::new()));
         }

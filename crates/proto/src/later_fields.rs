@@ -17,8 +17,14 @@ pub const API_VERSION: u32 = 14;
 pub const OLDEST_API_VERSION: u32 = 13;
 
 /// Fields of fleets, agents' specifications and schedules that [`OLDEST_API_VERSION`] lacks.
-pub const LATER: [&str; 2] =
-    ["fleet.v1.Fleet.trials_ignore_chats", "fleet.v1.ModelRoute.refusals_skip_fallbacks"];
+pub const LATER: [&str; 6] = [
+    "fleet.v1.AgentSpec.build",
+    "fleet.v1.AgentSpec.host_names",
+    "fleet.v1.BotChannel.groups",
+    "fleet.v1.Fleet.trials_ignore_chats",
+    "fleet.v1.FleetBounds.host_names",
+    "fleet.v1.ModelRoute.refusals_skip_fallbacks",
+];
 
 fn is_later(field: &FieldDescriptor) -> bool {
     LATER.contains(&field.full_name())

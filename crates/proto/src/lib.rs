@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod attachments;
+pub mod bill;
 mod chat_repeats;
 mod codec;
 pub mod convert;

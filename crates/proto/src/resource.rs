@@ -11,6 +11,10 @@ use crate::error::invalid_field;
 /// An older node refuses such a path, whereas it would ignore a new field and take the connection.
 pub const SOCKET_PREFIX: &str = "ws:";
 
+/// Prefix with which `ConnectionStart.public_path` names one of an agent's `host_names`. For a
+/// WebSocket, it follows [`SOCKET_PREFIX`].
+pub const HOST_PREFIX: &str = "host:";
+
 /// Returns the resource name of a fleet.
 pub fn fleet(name: &FleetName) -> String {
     format!("fleets/{name}")

@@ -128,9 +128,11 @@ fn spec() -> core::AgentSpec {
         stored_paths: Box::default(),
         limit_senders: false,
         public_sockets: Box::default(),
+        host_names: Box::default(),
         open_ports: Box::default(),
         bot: None,
         setup: None,
+        build: None,
         ports: 16,
         labels: labels(),
         limits: ResourceLimits {
@@ -542,11 +544,18 @@ fn numbered_operations() -> Vec<(usize, Op)> {
         .chain([(1, bots::greeting()), (1, bots::texting()), (1, bots::linking())])
         .chain((0..).zip(routes::of_rules_13()));
     let all = all.chain((0..).zip(bots::resting())).chain((0..).zip(webhooks::limited().1));
-    let all = all.chain([(1, webhooks::with_sockets())]);
+    let all = all.chain([(1, webhooks::with_sockets())]).chain((0..).zip(site::host_names().1));
+    let all = all.chain([(1, bots::in_groups())]);
+    let all = all.chain([(1, setup::building())]);
     let all = all.chain(compatibility::operations_with_keys().into_iter().enumerate());
     let all = all.chain(lives::operations().into_iter().enumerate());
     let all = all.chain(protections::operations().into_iter().enumerate());
     all.chain(operations_with_bundles().into_iter().enumerate()).collect()
+}
+
+fn orders() -> [core::Record; 3] {
+    use core::model::AgentOrder::{Restart, Start, Stop};
+    [Start, Stop, Restart].map(|order| event(core::EventKind::AgentOrdered(order)))
 }
 
 fn all_records() -> impl Iterator<Item = core::Record> {
@@ -565,15 +574,17 @@ fn all_records() -> impl Iterator<Item = core::Record> {
         .chain(team::fleet_without_repeats())
         .chain(compatibility::changed_record())
         .chain(compatibility::migrated_records())
+        .chain(orders())
         .chain(tasks::changed_records())
         .chain(tasks::with_queues().0)
         .chain([tasks::limited_schedule().0])
         .chain(hosting::records())
         .chain([tasks::with_details().0, tasks::telling().0, bounds::erasing().0])
-        .chain([tasks::approving().0, webhooks::limited().0])
+        .chain([tasks::approving().0, webhooks::limited().0, site::host_names().0])
         .chain(webhooks::set_aside())
         .chain(lives::records())
         .chain(protections::records())
+        .chain(bots::without_sandbox())
 }
 
 #[test]

@@ -40,7 +40,9 @@ const OTHER_CODES: &[&str] = &[
     PROBLEMS,
     ABSENCE_PROBLEMS,
     CLOCK_PROBLEMS,
+    CRASH_PROBLEMS,
     "crates/api/src/status/causes.rs",
+    "crates/api/src/status/maintenance.rs",
     "crates/proto/src/problem_sections.rs",
     ROUTE_PROBLEMS,
     BUDGET_PROBLEMS,
@@ -102,6 +104,8 @@ const DIGEST_PROBLEMS: &str = "crates/api/src/status/differing_voters.rs";
 const ABSENCE_PROBLEMS: &str = "crates/api/src/status/absent_nodes.rs";
 /// The file that names wrong clocks.
 const CLOCK_PROBLEMS: &str = "crates/api/src/status/clock_problems.rs";
+/// The file with the problems of agents that keep crashing.
+const CRASH_PROBLEMS: &str = "crates/api/src/status/crashes.rs";
 /// The file that names the fleets which have used up a share.
 const SHARE_PROBLEMS: &str = "crates/api/src/status/held_fleets.rs";
 /// The file that compares runtime definitions.
@@ -284,6 +288,7 @@ fn the_page_of_problems_lists_every_problem() {
         DIGEST_PROBLEMS,
         ABSENCE_PROBLEMS,
         CLOCK_PROBLEMS,
+        CRASH_PROBLEMS,
         SHARE_PROBLEMS,
     ]
     .map(|path| without_tests(&read(path)).to_owned());
@@ -334,6 +339,11 @@ fn the_page_of_limits_has_the_numbers_of_the_code() {
         row("configuration of a fleet or an agent", &[CONFIG_BYTES_MAX]),
         row("command of an agent", &[COMMAND_WORDS_MAX, COMMAND_WORD_BYTES_MAX]),
         row("setup of an agent", &[COMMAND_WORD_BYTES_MAX, START_TIMEOUT_S_MAX as usize]),
+        row("inputs and variables of a build", &[fleet_types::limits::BUILD_INPUTS_MAX]),
+        row(
+            "builds at once on a node",
+            &[fleet_types::limits::BUILDS_AT_ONCE, fleet_types::limits::BUILDS_AT_ONCE_PER_FLEET],
+        ),
         row("environment of an agent", &[COMMAND_WORDS_MAX, COMMAND_WORD_BYTES_MAX]),
         row("persona and apology of a bot", &[PERSONA_BYTES_MAX, APOLOGY_BYTES_MAX]),
         row("ids in a channel of a bot", &[BOT_ENTRIES_MAX, INVITED_MAX, BOT_WORD_BYTES_MAX]),

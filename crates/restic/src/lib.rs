@@ -20,7 +20,7 @@ use std::{
     io::{self, Read, Seek, Write},
     os::{
         fd::AsRawFd,
-        unix::fs::{DirBuilderExt, PermissionsExt},
+        unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt},
     },
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
@@ -305,6 +305,13 @@ impl Restic {
     /// Returns the path of a repository that is a folder.
     pub fn folder(&self) -> Option<&Path> {
         (self.location == Location::Folder).then(|| Path::new(&self.text))
+    }
+
+    /// Returns whether the repository shares a file system with this machine's system or HOMEs.
+    pub fn is_on_own_disk(&self) -> bool {
+        let device = |path: &Path| fs::metadata(path).ok().map(|about| about.dev());
+        let own: [Option<u64>; 2] = [HOMES, "/"].map(|path| device(Path::new(path)));
+        self.folder().and_then(device).is_some_and(|it| own.contains(&Some(it)))
     }
 
     /// Returns whether nobody waits for results any more.

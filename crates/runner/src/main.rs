@@ -2,7 +2,11 @@
 //!
 //! ```text
 //! fleet-runner TURN PROGRAM [ARGUMENT...]
+//! fleet-runner sandbox
 //! ```
+//!
+//! With `sandbox`, the program only runs one command for a bot's guest; see
+//! [`fleet_process::run_guest_command`].
 //!
 //! `TURN` is a [`Turn`] as JSON. The runner listens on loopback at `PORT_BASE`, and serves callers
 //! that know `FLEET_TOKEN`. `connection.rs` has the messages. `board.rs` keeps the turns that wait
@@ -90,6 +94,12 @@ fn run() -> Result<Infallible, String> {
 }
 
 fn main() -> ExitCode {
+    if env::args_os().nth(1).is_some_and(|word| word == "sandbox") {
+        return fleet_process::run_guest_command().unwrap_or_else(|error| {
+            log(&format!("sandbox: {error}"));
+            ExitCode::FAILURE
+        });
+    }
     let Err(why) = run();
     log(&why);
     ExitCode::FAILURE

@@ -4,16 +4,21 @@
 
 use std::{
     collections::BTreeMap,
+    pin::pin,
     sync::{Mutex, MutexGuard},
+    time::Duration,
 };
 
 use fleet_types::FleetName;
+use tokio::time::timeout;
 
 use crate::clock;
 
 /// Time for which a refusal is reported, in milliseconds. The time is below the delay of notifiers,
 /// so that a single refusal wakes nobody.
 const REPORTED_MS: u64 = 40_000;
+/// Wait for a turn that counts as a refusal.
+const LONG_WAIT: Duration = Duration::from_secs(3);
 
 /// The time of the latest refusal, by fleet and pool.
 type Refusals = BTreeMap<(FleetName, &'static str), u64>;
@@ -26,6 +31,21 @@ fn refusals() -> MutexGuard<'static, Refusals> {
 /// Notes that a fleet gets no more of a `pool`, which is named in words.
 pub fn note(fleet: &FleetName, pool: &'static str) {
     refusals().insert((fleet.clone(), pool), clock::boot_ms());
+}
+
+/// Waits for a `turn` of a pool, and notes the fleet while the wait is long.
+pub async fn await_turn<T>(
+    fleet: &FleetName,
+    pool: &'static str,
+    turn: impl Future<Output = T>,
+) -> T {
+    let mut turn = pin!(turn);
+    loop {
+        match timeout(LONG_WAIT, &mut turn).await {
+            Ok(turn) => return turn,
+            Err(_) => note(fleet, pool),
+        }
+    }
 }
 
 /// Returns the fleets that were refused lately, each with a list of the pools in words.

@@ -6,6 +6,7 @@ mod config;
 pub mod held_back;
 pub mod journal;
 pub mod priority;
+pub mod shares;
 pub mod stop_signal;
 pub mod task;
 pub mod telemetry;

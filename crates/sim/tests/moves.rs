@@ -16,7 +16,9 @@ fn every_promise_holds() {
     for cause in ["from sick nodes", "of failing agents", "for drains", "for balance"] {
         assert!(tally.0.contains_key(format!("moves {cause}").as_str()), "{cause}: {tally:?}");
     }
-    assert!(tally.0.contains_key("bans") && tally.0.contains_key("stalled moves"), "{tally:?}");
+    for what in ["bans", "stalled moves", "steps with lasting crashes"] {
+        assert!(tally.0.contains_key(what), "{what}: {tally:?}");
+    }
 }
 
 #[test]
@@ -28,6 +30,7 @@ fn every_planted_mistake_is_found() {
             Mistake::TrustsSilence => "only a node that fails agents gets a ban",
             Mistake::CountsByCalendar => "only a lasting failure moves an agent",
             Mistake::AwaitsFailingCopies => "a move that cannot begin holds no other up",
+            Mistake::MissesExits => "an agent that keeps crashing is named",
         };
         let breaks = |seed| run(seed, Some(mistake)).is_err_and(|it| it.promise == promise);
         assert!((0..1_000).any(breaks), "{mistake:?} was not found");

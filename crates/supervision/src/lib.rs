@@ -53,6 +53,10 @@ pub use policy::Policy;
 
 /// Beginning of the message about a failed setup. The setup's output follows the next colon.
 pub const SETUP_FAILED: &str = "its setup failed with";
+/// The same for a failed build.
+pub const BUILD_FAILED: &str = "its build failed with";
+/// End of the message about a parked agent.
+pub const PARKED: &str = "; parked: restart the agent once the cause is fixed";
 
 #[cfg(test)]
 mod tests;

@@ -228,6 +228,11 @@ impl Testbed {
         self.with_script(agent, |it| it.notes.values().cloned().collect())
     }
 
+    /// Returns the messages that the cluster has asked a bot to send to its owner.
+    pub fn messages_to_owner(&self, agent: &str) -> Vec<String> {
+        self.with_script(agent, |it| it.to_owner.values().cloned().collect())
+    }
+
     /// Returns the messages that an agent has received on any node, the oldest first.
     pub fn received(&self, agent: &str) -> Vec<Message> {
         self.with_script(agent, |it| it.received.clone())

@@ -132,14 +132,24 @@ impl Node {
         with_token(self.anonymous(), Some(&token))
     }
 
+    /// Returns the identity with which the daemon calls others. A voter issues its own.
+    fn own_identity(&self) -> Identity {
+        match self.data.authority(&self.identity.cluster) {
+            Ok(authority) => authority.issue_voter(self.id).expect("a certificate"),
+            Err(_) => self.identity.clone(),
+        }
+    }
+
     /// Connects to a listener of the node with the node's own certificate.
     pub fn as_node(&self, listener: fn(&NodeAddress) -> &String) -> Channel {
-        connect_node(&self.identity, self.id, listener(&self.host.me.address)).expect("an address")
+        connect_node(&self.own_identity(), self.id, listener(&self.host.me.address))
+            .expect("an address")
     }
 
     /// Connects to the peer listener of the node with the certificate of `caller`.
     pub fn peer_for(&self, caller: &Self) -> Channel {
-        connect_node(&caller.identity, self.id, &self.host.me.address.peer).expect("an address")
+        connect_node(&caller.own_identity(), self.id, &self.host.me.address.peer)
+            .expect("an address")
     }
 
     /// Returns the state and the keys of a voter.

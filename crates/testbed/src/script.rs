@@ -64,8 +64,13 @@ pub(crate) struct Script {
     pub(crate) stalled_keeper: Option<fleet_types::NodeId>,
     pub(crate) stalls_all_keepers: bool,
     pub(crate) received: Vec<Message>,
-    /// The notes with which the node has asked the agent for a turn, by their request ids.
+    /// The notes with which the node has asked the agent for a turn, by their request ids. The guest
+    /// gets no answer to a note with the word `mute`.
     pub(crate) notes: BTreeMap<String, String>,
+    /// The messages for the agent's owner, by their request ids.
+    pub(crate) to_owner: BTreeMap<String, String>,
+    /// The marks of the conversations that have had a session with a server of tools.
+    pub(crate) tool_sessions: std::collections::BTreeSet<String>,
     /// The nodes on which the agent does not serve.
     pub(crate) defects: BTreeMap<fleet_types::NodeId, Defect>,
 }

@@ -13,6 +13,7 @@ mod calendar;
 mod class;
 mod descent;
 mod file_name;
+pub mod host_name;
 mod id;
 mod label;
 mod lease;

@@ -151,7 +151,7 @@ pub const HOME_ENTRIES_MAX: u64 = 1_000_000;
 /// has them in its memory.
 pub const HOME_PATH_BYTES_MAX: u64 = 64 << 20;
 /// Maximum memory that the paths of a HOME take in the index of a copy that is kept current.
-pub const HOME_INDEX_BYTES_MAX: u64 = 160 << 20;
+pub const HOME_INDEX_BYTES_MAX: u64 = 144 << 20;
 /// Memory that such an index and its round take for each path, besides the path's own bytes.
 pub const HOME_INDEX_PATH_BYTES: u64 = 384;
 /// Maximum size of an imported HOME, in bytes.
@@ -371,6 +371,11 @@ pub const SCHEDULES_MAX: usize = 4_096;
 /// Maximum length of the prompt of a schedule, in bytes.
 pub const SCHEDULE_TEXT_BYTES_MAX: usize = 16 << 10;
 
+/// Maximum number of the host names of one agent.
+pub const AGENT_HOST_NAMES_MAX: usize = 16;
+/// Maximum number of the host names of all agents. One message carries all their certificates.
+pub const HOST_NAMES_MAX: usize = 512;
+
 /// Maximum size of a stored webhook with its path and headers, in bytes.
 pub const WEBHOOK_BYTES_MAX: usize = 64 << 10;
 /// Size with which a smaller webhook counts, in bytes, so that limits of size also limit numbers.
@@ -402,7 +407,7 @@ pub const PERSONA_BYTES_MAX: usize = 16 << 10;
 pub const APOLOGY_BYTES_MAX: usize = 1_000;
 /// Most channels of a bot, most abilities in `allow`, and most ids of the owner in one channel.
 pub const BOT_ENTRIES_MAX: usize = 16;
-/// Most invited guests in one channel of a bot.
+/// Most invited guests, and most groups, in one channel of a bot.
 pub const INVITED_MAX: usize = 256;
 /// Longest id, account or server in a channel of a bot, in bytes.
 pub const BOT_WORD_BYTES_MAX: usize = 255;
@@ -413,6 +418,16 @@ pub const GUEST_MESSAGES_MAX: u32 = 1_000_000;
 pub const SETUP_TIMEOUT_S: u32 = 1_800;
 /// Longest timeout that an agent may state for its setup or its start, in seconds.
 pub const START_TIMEOUT_S_MAX: u32 = 21_600;
+/// Most paths, and most variables, that a build may state.
+pub const BUILD_INPUTS_MAX: usize = 64;
+/// Most builds that a node runs or fetches at the same time.
+pub const BUILDS_AT_ONCE: usize = 8;
+/// Most of these builds that belong to one fleet.
+pub const BUILDS_AT_ONCE_PER_FLEET: usize = 2;
+/// Largest size of a build's files if the agent has no limit for its HOME, in bytes.
+pub const BUILD_BYTES_MAX: u64 = 64 << 30;
+/// Uids under which builds run. They are the last of [`AGENT_UIDS`], which no cluster reaches.
+pub const BUILD_UIDS: core::ops::RangeInclusive<u32> = 2_147_352_568..=2_147_352_575;
 
 /// Largest file of a bot's knowledge, in bytes.
 pub const KNOWLEDGE_FILE_BYTES_MAX: usize = 20 << 20;

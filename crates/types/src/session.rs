@@ -9,6 +9,7 @@
 //! | `task-ID.once` | all attempts of a task without a session |
 //! | `chat-ID.once`, from earlier releases `once.ID` | a chat request without a session |
 //! | `responses-ID` | a chain of requests to `/v1/responses` |
+//! | `test-guest.NAME` | messages of an operator who tries a bot as a guest |
 //! | `grant.GRANT:ID.NAME` | messages of a caller who must not reach the sessions of others |
 //! | `by-HEX.NAME` | tasks of such a caller |
 
@@ -21,6 +22,8 @@ use crate::TaskId;
 const ONCE: &str = ".once";
 /// Beginning of the names of chains of responses.
 const RESPONSES: &str = "responses-";
+/// Beginning of the names of sessions in which an operator speaks as a guest.
+const TEST_GUEST: &str = "test-guest.";
 /// Longest name of a chat's user that reaches the agent unchanged, in bytes.
 const PLAIN_USER_BYTES_MAX: usize = 48;
 
@@ -65,6 +68,16 @@ impl SessionName {
     /// Returns the session of a chain of responses, which `previous_response_id` may continue.
     pub fn of_responses(thread: &str) -> Self {
         Self(format!("{RESPONSES}{thread}"))
+    }
+
+    /// Returns the session in which an operator speaks as the guest `name`.
+    pub fn of_test_guest(name: &str) -> Self {
+        Self(format!("{TEST_GUEST}{name}"))
+    }
+
+    /// Returns the name of the guest as whom an operator speaks; none for other sessions.
+    pub fn test_guest(&self) -> Option<&str> {
+        self.0.strip_prefix(TEST_GUEST)
     }
 
     /// Returns whether the session is a chain of responses. Many clients begin one for each call.

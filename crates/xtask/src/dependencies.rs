@@ -21,7 +21,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("fleet-runtime", &["fleet-types", "fleet-text"]),
     ("fleet-process", &["fleet-types", "fleet-guard", "fleet-init"]),
     ("fleet-init", &[]),
-    ("fleet-runner", &["fleet-types"]),
+    ("fleet-runner", &["fleet-types", "fleet-process"]),
     ("fleet-knowledge", &["fleet-text"]),
     ("fleet-mutants", &[]),
     ("fleet-guard", &["fleet-types", "fleet-init", "fleet-mutants"]),

@@ -178,7 +178,8 @@ fn result_has_safe_names(input: &Input) -> Option<()> {
     let index_bytes: u32 = input.bytes.len().abs_diff(input.variant).try_into().ok()?;
     let bytes: Vec<u8> = [&input.bytes[..], &index_bytes.to_be_bytes()].concat();
     fs::create_dir_all(&results).and_then(|()| fs::write(results.join("r"), bytes)).expect("room");
-    let archive: Archive = TaskFolders::open(HOMES.as_ref()).expect("a HOME").result("r").ok()?;
+    let archive: Archive =
+        TaskFolders::open(HOMES.as_ref()).expect("a HOME").result("r", &Default::default()).ok()?;
     assert!(archive.describe(0).size <= fleet_types::limits::TASK_FILES_BYTES_MAX);
     for file in archive.files() {
         assert!(!file.name.starts_with('/') && file.name.split('/').all(|it| it != ".."));

@@ -18,6 +18,8 @@ mod history;
 mod mask;
 #[path = "../../../crates/ingress/src/models/tools/outcome.rs"]
 mod outcome;
+#[path = "../../../crates/ingress/src/models/overflow.rs"]
+mod overflow;
 #[path = "../../../crates/ingress/src/models/request.rs"]
 mod request;
 #[path = "../../../crates/ingress/src/models/scanner.rs"]
@@ -210,16 +212,16 @@ fn result_of_tool_is_one_short_text(input: &Input) -> Option<()> {
     let mut head: http::response::Parts = http::Response::new(()).into_parts().0;
     head.status = StatusCode::from_u16([400, 401, 404, 502][input.variant % 4]).ok()?;
     let rejected: outcome::Rejected = outcome::Rejected::read(&head, &input.bytes, true);
-    let last = outcome::Progress { is_sent: true, rejected: Some(rejected), fault: None };
+    let last = outcome::Progress { is_sent: true, rejected: Some(rejected), ..Default::default() };
     let refusal: String = outcome::Attempts::new(false).failure(last).for_model();
     assert!(refusal.chars().count() < 600, "{refusal}");
     // The words of a proxy or of a failed login must not reach the model.
     if matches!(head.status.as_u16(), 401 | 502) {
         assert!(refusal.ends_with(&format!("{}.", head.status)), "{refusal}");
     }
-    let result: Value = outcome::as_text(&serde_json::from_slice::<Value>(&input.bytes).ok()?);
+    let result: Value = outcome::as_text(&serde_json::from_slice(&input.bytes).ok()?, "");
     let text: &str = result["content"][0]["text"].as_str().expect("a text");
     assert!((1..12_100).contains(&text.chars().count()));
-    assert_eq!(outcome::as_text(&result), result);
+    assert_eq!(outcome::as_text(&result, ""), result);
     Some(())
 }

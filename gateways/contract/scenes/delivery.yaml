@@ -127,7 +127,7 @@ a turn and then its answer outlast the loss of the node:
     - {if: openclaw, copy: true}
     - {cut: {}, trouble: "429", model: {text: A1}, start: {}, turns: {"": 2}, report: {cause: turn}}
     - {release: model, report: {cause: send}}
-    - {if: openclaw, report: {detail: status 429}, wakes_in_s: <60}
+    - {if: openclaw, report: {detail: {by: {slack: "~", telegram: &busy status 429, whatsapp: *busy, discord: *busy}}}, wakes_in_s: <60}
     - {pause_s: 1, cut: {}, trouble: null, start: {}, read: A1, turns: {"": 2}}
 
 an answer outlasts a loss just before the outbox:

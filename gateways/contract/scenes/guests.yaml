@@ -179,4 +179,4 @@ OpenClaw accepts the settings of all channels:
               bot:
                 audience: "{people}"
                 allow: "{abilities}"
-                channels: {slack: &keys {me: ["1"], server: "https://chat.invalid", account: "@a:b"}, discord: *keys, matrix: *keys}
+                channels: {slack: &keys {me: ["1"], app_token: app, server: "https://chat.invalid", account: "@a:b"}, discord: *keys, matrix: *keys}

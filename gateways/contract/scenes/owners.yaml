@@ -54,10 +54,22 @@ a takeover and a block outlast the loss of the node:
     - transcript: ["guest: Q1", "guest: Q2", "owner: Marta here", "~^guest: (stop|halt)$", "guest: /new", "guest: a table for four"]
     - {if: telegram, service: {typings: 0}}
     - {turns: {"": 1}, owner: {op: read, gets: {conversation: {is_taken_over: true}}}}
-    - {owner: {op: hand_back}, model: {text: Again}, say: Q3, read: Again, request: ~Marta here.*a table for four}
+    - {model: {text: Again}, owner: {op: hand_back}, read: Again, request: ~Marta here.*a table for four, settle: true}
+    - {say: Q3, read: Again}
     - {guest: Bo, owner: {op: list, gets: {total: 0}}}
     - {if: nanobot, home_lacks: [rudeness]}
     - {owner: {op: unblock}, say: Q4, read: Again, request_lacks: rudeness}
+
+an owner is reminded of an open message, and a hand-back answers it:
+  only: [telegram]
+  needs: [FLEET_MODEL_ENTRY]
+  steps:
+    - {say: Q1, read: A1, settle: true, owner: {op: take_over}}
+    - {say: Q2, owner: {op: list, gets: {conversations: [{preview: Q2, preview_author: guest}]}}}
+    - {owner_reads: "~waits for a person: Ada. ", report: {waiting_guests: 1, wait_ms: ">0"}}
+    - owner: {op: list, gets: {conversations: [{waits_since_ms: ">0"}]}}
+    - {owner: {op: hand_back}, read: A2, settle: true, report: {waiting_guests: 0}}
+    - owner: {op: list, gets: {conversations: [{preview: A2, preview_author: bot}]}}
 
 a damaged list of blocks holds messages back, until the owner has blocked again:
   slow: {by: {openclaw: true}}
@@ -88,7 +100,7 @@ an unreadable list of takeovers holds messages back, until it can be read:
     - {say: Q2, guest: Bo}
     - {say: Q3, pause_s: 5, turns: {"": 1}, release: files}
     - {read: A3, report: {damaged_file: null, left: {taken_over: 1}}}
-    - {guest: Ada, transcript: ["guest: Q1", "bot: A1", "guest: Q2"], owner: {op: hand_back}}
+    - {guest: Ada, transcript: ["guest: Q1", "bot: A1", "guest: Q2"], owner: {op: hand_back}, read: A2}
 
 an owner reads a message once, although its turn has run again:
   only: [nanobot]

@@ -105,7 +105,8 @@ an answer from the owner's own app joins the conversation, and pauses the bot:
     - {if: whatsapp_cloud, repeat: true}
     - {say: Q3, report: {left: {taken_over: 2}}}
     - transcript: ["guest: Q1", "bot: A1", "guest: Q2", "owner: Marta here", "guest: Q3"]
-    - {owner: {op: hand_back}, model: {text: Again}, say: Q4, read: Again, request: ~Marta here}
+    - {owner: {op: hand_back}, read: A3, request: ~Marta here, settle: true}
+    - {say: Q4, read: A4}
 
 a guest is one guest, with or without a number:
   channels: [whatsapp_cloud]

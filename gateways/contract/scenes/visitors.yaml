@@ -12,6 +12,7 @@ a visitor sees who writes, and leaves an address that only the owner reads:
     - visitor: {op: contact, contact: &ada {name: Adelheid, address: ada@zeppelin.test}, gets: {is_stored: false}}
     - {hold: model, say: Q1, visitor: {op: read, gets: {messages: [{own: true}, {is_notice: true}], state: {is_writing: true}}}}
     - {release: model, read: A1, visitor: {op: read, gets: {state: {is_writing: false, waits: false}}}}
+    - {request: ~renders Markdown, request_lacks: not render}
     - {model: {calls: {name: call_person, arguments: {}}}, say: Q2, read: A2, visitor: {op: read, gets: {state: {waits: true}}}}
     - visitor: {op: contact, contact: *ada, gets: {is_stored: true}}
     - {model: {}, say: Q3, read: A3, request_lacks: zeppelin|Adelheid, settle: true}
@@ -22,7 +23,7 @@ a visitor sees who writes, and leaves an address that only the owner reads:
     - visitor: {op: read, gets: {messages: '~Marta here[^}]*"is_by_person":true', state: {waits: false}}}
     - {say: Q4, visitor: {op: read, gets: {state: {is_writing: false, waits: true, address: ada@zeppelin.test}}}}
     - each: {of: 9, steps: [{visitor: {op: contact, contact: {name: "", address: "{it}@zeppelin.test"}, gets: {is_stored: true}}}]}
-    - visitor: {op: contact, contact: *ada, gets: {is_stored: false}}
+    - visitor: {op: contact, contact: *ada, gets: {is_stored: false, is_final: true}}
     - {owner: {op: erase}, home_lacks: [zeppelin, Adelheid]}
 
 only the web chats expire at the age of their channel:

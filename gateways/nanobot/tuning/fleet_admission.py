@@ -2,23 +2,26 @@
 
 import functools
 import json
+import re
 import time
 from collections import Counter
-from typing import Any
+from contextvars import ContextVar
+from typing import Any, NamedTuple
 
 import fleet_desk
 import fleet_inbox
 import fleet_persons
 import fleet_share
+import fleet_uploads
 from fleet_books import books
 from fleet_bot import BOT, comparable, person_of
-from fleet_controls import controls, sender_of, sessions_of
+from fleet_controls import controls, look, sender_of, sessions_of
 from fleet_inbox import OWN_CHANNEL, inbox
 from fleet_patch import Function, find, replaces, with_channel
 from fleet_questions import Inbox
 from fleet_rules import RULES
 from fleet_service import WEB
-from fleet_sessions import guest_id
+from fleet_sessions import TITLE, Sessions, group_key, guest_id, is_group
 from fleet_store import Store, fingerprint, read_patiently, spawn
 
 CHANNEL: str = "nanobot.channels.base:BaseChannel"
@@ -26,6 +29,20 @@ CHANNEL: str = "nanobot.channels.base:BaseChannel"
 COUNTED_MAX: int = 10_000
 # nanobot drops a stranger's words on these channels, so an owner admits guests only by their ids.
 WITHOUT_WAITING: tuple[str, ...] = ("signal", "msteams")
+
+
+class Place(NamedTuple):
+    """Where in a group a message has arrived. On Discord, `chat` can be a thread of the group."""
+
+    group: str
+    chat: str
+    title: str = ""
+    # The sender's name, unless the channel passes it on.
+    name: str = ""
+
+
+# Set while a channel handles a message from a group that the owner has named.
+place: ContextVar[Place | None] = ContextVar("place", default=None)
 
 
 def today() -> str:
@@ -128,12 +145,16 @@ def why_refused(channel: Any, sender: object) -> str:
     """Returns an empty text for a sender whose messages the bot takes."""
     if is_blocked(channel, sender):
         return "blocked"
-    if not is_admitted(channel, sender):
+    at: Place | None = place.get()
+    # A named group admits its members, but only to that group.
+    if not at and not is_admitted(channel, sender):
         return "stranger"
     # A lacking takeover may lift the limit, so `handle` decides after the hold.
     if fleet_inbox.opened and fleet_inbox.opened.is_holding():
         return ""
     if BOT.is_guest(channel.name, sender) and counts().is_silenced(guest_of(channel.name, sender)):
+        if at:
+            return "" if group_key(channel.name, at.group) in controls().taken_over else "limit"
         return "" if guest_id(channel.name, sender) in controls().taken_over.values() else "limit"
     return ""
 
@@ -158,16 +179,23 @@ async def handle(original: Function, channel: Any, **named: Any) -> Any:
         await fleet_inbox.opened.await_end_of_hold()
     sender = named["sender_id"]
     chat = str(named["chat_id"])
+    # A task of the channel can outlive the message from which it has inherited the place.
+    if (at := place.get()) and at.chat != chat:
+        place.set(at := None)
     # nanobot would send a pairing code.
     if reason := why_refused(channel, sender):
         books[channel.name].take(chat, named.get("metadata") or {})
         books[channel.name].close(chat, reason)
         if named.get("is_dm"):
             note_stranger(channel, sender, named.get("metadata", {}).get("first_name"))
+        await fleet_uploads.discard(named.get("media") or [])
         return False
     person = person_of(channel.name, sender)
+    if at:
+        named["session_key"] = group_key(channel.name, at.group)
+        named["metadata"] = {"first_name": at.name, **named["metadata"], TITLE: at.title}
     # Several people can write in a chat, unless the chat is named after its person.
-    if BOT.has_guests and person not in (chat, chat.partition("@")[0]):
+    elif BOT.has_guests and person not in (chat, chat.partition("@")[0]):
         shared = named.get("session_key") or f"{channel.name}:{chat}"
         named["session_key"] = f"{shared}:{person}"
     return await original(channel, **named)
@@ -176,11 +204,16 @@ async def handle(original: Function, channel: Any, **named: Any) -> Any:
 async def note_limit(message: Any) -> None:
     async with controls().lock:
         # No erasure would find an aside without a session.
-        if message.session_key in await sessions_of(sender_of(message)):
+        if is_group(key := message.session_key):
+            is_stored = await look(Sessions.has, key)
+        else:
+            is_stored = key in await sessions_of(sender_of(message))
+        if is_stored:
+            member, text = fleet_desk.member_of(message), message.content
             await fleet_desk.add_asides(
-                message.session_key,
-                {"author": "guest", "text": message.content[: RULES["notes"]["characters_max"]]},
-                {"author": "bot", "kind": "limit", "text": BOT.apology},
+                key,
+                {"author": "guest", "text": text[: RULES["notes"]["characters_max"]]} | member,
+                {"author": "bot", "kind": "limit", "text": BOT.apology} | member,
             )
 
 
@@ -192,10 +225,15 @@ def accepts(opened: Inbox, message: Any, key: str) -> bool:
     if counts().is_silenced(guest):
         return False
     has_room = counts().take(guest)
-    counts().guests_of_sessions[message.session_key] = guest
+    # In a group, another member's turn may still run.
+    if not is_group(message.session_key):
+        counts().guests_of_sessions[message.session_key] = guest
     if not has_room:
         make = find("nanobot.bus.events:OutboundMessage")
-        apology = make(message.channel, message.chat_id, BOT.apology, metadata=message.metadata)
+        # The other members of a group must not take the apology for their own. A name is no markup.
+        name: str = re.sub(r"[\W_]+", " ", fleet_desk.member_of(message).get("guest_name", ""))
+        text: str = f"{name.strip()}: {BOT.apology}" if name.strip() else BOT.apology
+        apology = make(message.channel, message.chat_id, text, metadata=message.metadata)
         opened.outbox.add_answer(apology, [key])
         opened.store.remember(key)
         spawn(note_limit(message))

@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 from contextlib import suppress
+from typing import Any
 
 from fleet_bot import BOT
 from fleet_patch import Function, find, replaces
@@ -72,15 +73,21 @@ async def words_of(path: str) -> str:
             async with reading:
                 text = await asyncio.to_thread(read_document, path)
     kind = "recording" if is_audio else "file"
+    if not text.strip() and not is_audio and "sandbox" in BOT.allow:
+        return ""
     if not text.strip():
         return f"\n[You cannot open this {kind}.]"
     rest = "\n[You cannot see the rest.]" if text[TEXT_CHARACTERS_MAX:] else ""
     return f"\n[The words of this {kind}:]\n{text[:TEXT_CHARACTERS_MAX]}{rest}"
 
 
-async def words_of_all(paths: list[str]) -> str:
+async def words_of_all(message: Any) -> str:
+    paths: list[str] = message.media
+    # The reader of a document runs this file, too, and needs no names.
+    note_about: Function = find("fleet_uploads:note_about")
     rest = "\n[You cannot open the further files.]" if paths[FILES_MAX:] else ""
-    return "".join([await words_of(it) for it in paths[:FILES_MAX]]) + rest
+    notes: list[str] = [note_about(message, it) + await words_of(it) for it in paths[:FILES_MAX]]
+    return "".join(notes) + rest
 
 
 def apply() -> None:

@@ -11,6 +11,7 @@ VARIABLE: str = "GATEWAY_BOT"
 # The tools and commands that each name of `allow` opens. Those of a later version stay closed.
 TOOLS: dict[str, set[str]] = {
     "shell": {"exec", "exec_session", "list_exec_sessions", "run_cli_app", "rg"},
+    "sandbox": {"run_command", "send_file"},
     "files": {"read_file", "write_file", "apply_patch", "list_dir", "find_files", "grep"},
     "web": {"web_search", "web_fetch"},
     "sessions": {"search_sessions", "read_session", "send_session_message", "message"},
@@ -62,6 +63,8 @@ class Bot:
     # The tools that the node carries out.
     tools: list[str] = field(default_factory=list)
     me: dict[str, list[str]] = field(default_factory=dict)
+    # The ids of the group chats, for each channel that names some.
+    groups: dict[str, list[str]] = field(default_factory=dict)
     # The look of the web chat, and its `forget_after_s`.
     web: dict[str, Any] = field(default_factory=dict)
 

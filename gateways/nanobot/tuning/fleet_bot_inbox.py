@@ -11,14 +11,23 @@ import fleet_admission
 import fleet_desk
 import fleet_identities
 import fleet_people
+import fleet_uploads
 from fleet_attachments import words_of_all
 from fleet_bot import BOT
-from fleet_controls import controls, keep_forgetting, keep_unanswered, stop_typing
+from fleet_controls import (
+    controls,
+    groups,
+    keep_forgetting,
+    keep_unanswered,
+    sender_of,
+    stop_typing,
+)
+from fleet_outcome import own_cause
 from fleet_patch import find
 from fleet_questions import FORGED_NOTE, KEY, Inbox, Question
 from fleet_reports import reports
 from fleet_service import services
-from fleet_sessions import LINKS
+from fleet_sessions import LINKS, is_group
 from fleet_store import spawn, warn
 
 ERROR_CODES: tuple[str, ...] = ("error_status_code", "error_kind", "error_code")
@@ -30,7 +39,10 @@ class BotInbox(Inbox):
     fate_of_silence = "no_reply" if BOT.opens("commands") or BOT.opens("sessions") else "unexplained"
 
     async def load(self) -> None:
+        fleet_uploads.sweep(self.agent.workspace)
         self.agent.register_runtime_context_provider(self.local_time)
+        if BOT.groups:
+            self.agent.register_runtime_context_provider(groups().name_speaker)
         # The first call reads the list of blocks and takeovers.
         controls()
         # A block holds for the other ids of its guest only by these lists.
@@ -69,6 +81,27 @@ class BotInbox(Inbox):
         text = f"[{datetime.now(ZoneInfo(zone)):%a %Y-%m-%d %H:%M} {zone}]"
         return find("nanobot.runtime_context:RuntimeContextBlock")("time", text)
 
+    async def receive(self, message: Any) -> None:
+        if is_group(message.session_key):
+            groups().mark(message)
+        fleet_uploads.keep_names(message)
+        await super().receive(message)
+        # One of the further commands can begin a turn, which then has the files.
+        if KEY not in message.metadata and not (BOT.opens("commands") and self.is_command(message)):
+            await fleet_uploads.discard(message.media)
+
+    def drop_stored(self, message: Any, path: Path) -> None:
+        super().drop_stored(message, path)
+        spawn(fleet_uploads.discard(message.media))
+
+    def end(self, keys: list[str], fate: str = "") -> None:
+        ended: list[Question] = [self.questions[it] for it in self.questions.keys() & keys]
+        super().end(keys, fate)
+        if files := [path for it in ended if not it.is_in_turn for path in it.message.media]:
+            spawn(fleet_uploads.discard(files))
+        if BOT.groups:
+            groups().note_ends(keys)
+
     def accepts(self, message: Any, key: str) -> bool:
         is_accepted = fleet_admission.accepts(self, message, key)
         # The owner can read the message that meets the limit.
@@ -100,11 +133,21 @@ class BotInbox(Inbox):
             return
         # A turn that the disk has ended has the words already.
         if not question.disk_failures:
-            message.content += FORGED_NOTE.sub(r"\1", await words_of_all(message.media))
+            message.content += FORGED_NOTE.sub(r"\1", await words_of_all(message))
+        await (groups().queue(question) if is_group(question.session) else self.pass_on(question))
+
+    async def pass_on(self, question: Question) -> None:
+        message = question.message
         async with controls().lock:
             if message.metadata[KEY] not in self.questions:
                 return
-            if controls().silences(message):
+            # Under the lock, so that no folder appears after an erasure.
+            is_new_offer: bool = "sandbox" in BOT.allow and not question.disk_failures
+            if is_new_offer and not controls().is_blocked(sender_of(message)):
+                message.content += find("fleet_sandbox:take_files")(message)
+            if is_group(question.session) and controls().is_blocked(sender_of(message)):
+                await groups().drop([question])
+            elif controls().silences(message):
                 await keep_unanswered(message)
             else:
                 await fleet_desk.give_notice(message)
@@ -124,8 +167,9 @@ class BotInbox(Inbox):
     async def after_step(self, step: Any) -> None:
         """Names a model's error, whose words nanobot hides because they can quote a guest."""
         if BOT.has_guests and step.response and step.response.finish_reason == "error":
-            codes = [getattr(step.response, it, None) for it in ERROR_CODES]
-            warn(f"the model has failed: {' '.join(str(it) for it in codes if it)}")
+            codes = dict.fromkeys(str(getattr(step.response, it, None) or "") for it in ERROR_CODES)
+            cause = own_cause(step.response) or " ".join(filter(None, codes))
+            warn(f"the model has failed: {cause}")
         # nanobot would join the unanswered message to each later one.
         if step.stop_reason == "empty_final_response":
             step.messages.append({"role": "assistant", "content": BOT.apology})

@@ -6,14 +6,17 @@ nanobot looks for channels only in its own package, which an upgrade of the tuni
 from typing import Any
 
 from fleet_patch import Function, find, replaces, with_channel
-from fleet_service import ADDED
+from fleet_service import ADDED, WEB
+
+OF_WEB: str = "This conversation is in a narrow web chat that renders Markdown. Use short paragraphs."
 
 
 def apply() -> None:
     make = find("nanobot.channels.plugin:ChannelPlugin")
     plain = find("nanobot.channels.reply_formats:PLAIN_TEXT")
     added = {
-        name: make(name, name, f"fleet_{name}:{it}", reply_format=plain) for name, it in ADDED.items()
+        name: make(name, name, f"fleet_{name}:{it}", reply_format=OF_WEB if name == WEB else plain)
+        for name, it in ADDED.items()
     }
 
     @replaces("nanobot.channels.registry", "discover_plugins")

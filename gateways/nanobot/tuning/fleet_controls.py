@@ -31,13 +31,17 @@ from fleet_sessions import (
     CONTROLS,
     GUEST,
     JOB_SENDER,
+    SPEAKER,
+    TITLE,
     Json,
     Refusal,
     Session,
     Sessions,
     all_ids,
     author_of,
+    group_key,
     guest_id,
+    is_group,
     is_note,
     split_guest,
     text_of,
@@ -136,23 +140,40 @@ def time_of(record: Json) -> float:
     return datetime.fromisoformat(record["timestamp"]).timestamp() if "timestamp" in record else 0
 
 
-async def look(method: Function, argument: str) -> Any:
+async def look(method: Function, *arguments: object) -> Any:
     """Calls a method of `Sessions` in another thread."""
 
     def read() -> Any:
         with closing(Sessions(fleet_erasure.store_of(inbox().agent))) as sessions:
-            return method(sessions, argument)
+            return method(sessions, *arguments)
 
     return await asyncio.to_thread(read)
 
 
+def groups() -> Any:
+    """Loads that module only for a bot that has a group, or has had one."""
+    return find("fleet_groups")
+
+
+async def has_groups() -> bool:
+    return bool(BOT.groups or await look(Sessions.groups))
+
+
 def note_guest(session: Any, message: Any) -> None:
     """nanobot stores neither the sender of a message nor a name."""
+    note: Json = note_of(message)
+    if is_group(message.session_key):
+        title = message.metadata.get(TITLE) or session.metadata.get(GUEST, {}).get("name", "")
+        note |= {"guest": "", "name": title[:NAME_CHARACTERS_MAX]}
+    session.metadata[GUEST] = note
+
+
+def note_of(message: Any) -> Json:
     about = message.metadata
     route = {name: about[name] for name in THREAD_KEYS if about.get(name)}
     if thread := about.get("slack", {}).get("thread_ts"):
         route["slack"] = {"thread_ts": thread}
-    session.metadata[GUEST] = {
+    return {
         "guest": sender_of(message),
         "name": str(about.get("first_name") or "")[:NAME_CHARACTERS_MAX],
         "chat": message.chat_id,
@@ -179,7 +200,9 @@ async def keep_unanswered(message: Any) -> None:
     marks = {KEY: message.metadata[KEY], "timestamp": message.timestamp.isoformat()}
     if not any(it.get(name) == mark for it in session.messages for name, mark in marks.items()):
         note_guest(session, message)
-        await append(session, "user", message.content, marks | {"media": list(message.media)})
+        is_labelled = SPEAKER in message.metadata
+        text, fields = groups().labelled(message) if is_labelled else (message.content, {})
+        await append(session, "user", text, marks | fields | {"media": list(message.media)})
     if why_silent(message) == "taken_over" and not controls().is_blocked(sender_of(message)):
         answers = [time_of(it) for it in session.messages if it.get(BY_OWNER)]
         answered_at = max(answers, default=0)
@@ -212,8 +235,10 @@ async def end_turns(keys: set[str]) -> None:
 
 
 async def sessions_of(guest: str) -> set[str]:
+    """Returns no group, because its conversation is not the guest's own."""
     ids = all_ids(guest)
     asking = {it.session for it in inbox().questions.values() if sender_of(it.message) in ids}
+    asking = {it for it in asking if not is_group(it)}
     return asking | {it.key for it in await look(Sessions.of_guest, guest)}
 
 
@@ -222,7 +247,13 @@ async def is_unwanted(message: Any) -> bool:
     if message.sender_id != JOB_SENDER and message.channel != "system":
         return controls().silences(message)
     key = message.session_key
-    return key in controls().taken_over or controls().is_blocked(await look(Sessions.guest_of, key))
+    guest = await guest_of_job(key, message.metadata)
+    return key in controls().taken_over or controls().is_blocked(guest)
+
+
+async def guest_of_job(key: str, metadata: Json | None) -> str:
+    """In a group, a job belongs to the member who has asked for it."""
+    return groups().guest_in(metadata) if is_group(key) else str(await look(Sessions.guest_of, key))
 
 
 async def take_over(request: Json) -> None:
@@ -236,14 +267,15 @@ async def take_over(request: Json) -> None:
 async def answer_open_messages(found: Session) -> None:
     session = await inbox().agent.sessions.state.get(found.key)
     records = [it for it in session.messages if author_of(it) and not it.get("tool_calls")]
-    authors = [author_of(it) for it in records]
-    if authors[-1:] != ["guest"] or controls().is_blocked(found.guest) or is_busy(found.key):
-        return
+    is_open = bool(records) and author_of(records[-1]) == "guest" and not is_busy(found.key)
     key = fingerprint(found.key, time.time())
     began, first_key = session.metadata.get(TURN, (0, key))
     is_same_turn = all(time_of(it) < began for it in records if author_of(it) != "guest")
     marks = {RESUMES: first_key} if is_same_turn else {}
-    begin_turn(found, fleet_desk.DESK["hand_back"], key, marks)
+    if is_group(found.key):
+        await groups().answer_each(found, fleet_desk.DESK["hand_back"], marks)
+    elif is_open and not controls().is_blocked(found.guest):
+        begin_turn(found, fleet_desk.DESK["hand_back"], key, marks)
 
 
 def begin_turn(found: Session, note: str, key: str, marks: Json) -> None:
@@ -252,6 +284,8 @@ def begin_turn(found: Session, note: str, key: str, marks: Json) -> None:
     message = make(*split_guest(found.guest), found.chat, note)
     message.metadata = found.route | {"first_name": found.name} | marks
     message.session_key_override = found.key
+    if is_group(found.key):
+        groups().mark(message)
     books[found.channel].take(found.chat, message.metadata)
     inbox().ask(message, key)
 
@@ -264,13 +298,24 @@ def is_busy(key: str) -> bool:
 async def repeat_open_note(found: Session) -> None:
     """A takeover may have ended the turn in which the guest was to hear an outcome."""
     session = await inbox().agent.sessions.state.get(found.key)
-    for record in reversed(session.messages):
+    records = await groups().open_records(found.key) if is_group(found.key) else session.messages
+    notes: list[Json] = []
+    for record in [] if is_busy(found.key) else records:
         if author_of(record) == "bot" and not record.get("tool_calls"):
-            return
-        if is_note(record):
-            if not controls().is_blocked(found.guest) and not is_busy(found.key):
-                begin_turn(found, text_of(record), fingerprint(found.key, time.time()), {})
-            return
+            notes.clear()
+        elif is_note(record):
+            notes.append(record)
+    # In a group, the notes for several members can wait. A repeated note is there twice.
+    for record in {text_of(it): it for it in notes}.values() if is_group(found.key) else notes[-1:]:
+        chat = groups().chat_of_record(found, record) if is_group(found.key) else found
+        if not controls().is_blocked(chat.guest):
+            # The node asks for the answer under the note's first key.
+            key = record.get(KEY) or session.metadata.get(TURN, (0, ""))[1]
+            if key not in inbox().outbox.unsent:
+                key = fingerprint(found.key, time.time())
+            inbox().store.known.pop(key, None)
+            inbox().store.write_known()
+            begin_turn(chat, text_of(record), key, {})
 
 
 async def hand_back(request: Json) -> None:
@@ -280,8 +325,7 @@ async def hand_back(request: Json) -> None:
         with suppress(Refusal):
             found: Session = await look(Sessions.get, request["conversation"])
             await repeat_open_note(found)
-            if fleet_desk.CALLS_PERSON:
-                await answer_open_messages(found)
+            await answer_open_messages(found)
     await controls().end_takeovers(request["conversation"])
     fleet_desk.end_waits(request["conversation"])
 
@@ -290,13 +334,15 @@ def check_writable(found: Session, order: str) -> None:
     channel = inbox().manager.get_channel(found.channel)
     if found.channel == SMS and channel and channel.has_stopped(found.chat):
         raise Refusal("unsupported", "this guest has opted out, and gets no SMS before a START")
+    if is_group(found.key) and not groups().is_named(found.key):
+        raise Refusal("unsupported", "its `groups` no longer name this group")
     if order == "answer":
         if found.key not in controls().taken_over:
             raise Refusal("not_taken_over")
     elif found.channel == OWN_CHANNEL or controls().is_blocked(found.guest):
         raise Refusal("unsupported", "this guest is blocked, or has no chat service")
     # The end of a turn would overwrite the session.
-    elif is_busy(found.key):
+    elif is_busy(found.key) and not (order == "resume" and is_group(found.key)):
         raise Refusal("not_now", "it is answering this guest")
 
 
@@ -337,18 +383,33 @@ async def answer(request: Json) -> None:
     await append(session, "assistant", request["text"], {BY_OWNER: key})
 
 
-async def resume(request: Json) -> None:
+def state_of_answer(found: Session, key: str) -> str:
+    """Says how far the answer to a note has come. A hand-back repeats an interrupted note."""
+    if key not in inbox().outbox.unsent:
+        return "sent"
+    is_stored = any(key in it.questions for it in inbox().outbox.answers.values())
+    is_owed = key in inbox().questions or found.key in controls().taken_over
+    return "waiting" if is_stored or is_owed else "failed"
+
+
+async def resume(request: Json) -> Json:
     """Lets the model tell the guest how a call has ended that needed an approval."""
     found: Session = await look(Sessions.get, request["conversation"])
     key = fingerprint(found.key, request["request_id"])
     if inbox().knows(key):
-        return
+        return {"answer": state_of_answer(found, key)}
+    if is_group(found.key):
+        found = await groups().chat_of_asker(found, request.get("asker", ""))
     check_writable(found, request["op"])
     if found.key in controls().taken_over:
         raise Refusal("not_now", "a person answers this guest")
     if not inbox().manager.get_channel(found.channel):
         raise Refusal("refused", f"its channel {found.channel} is off")
+    session = await inbox().agent.sessions.state.get(found.key)
+    check_template(found.channel, session.messages, None)
+    inbox().outbox.set_unsent([*inbox().outbox.unsent, key])
     begin_turn(found, request["text"], key, {})
+    return {"answer": "waiting"}
 
 
 async def tell_owner(request: Json) -> None:
@@ -361,6 +422,8 @@ async def tell_owner(request: Json) -> None:
 async def block(request: Json) -> None:
     guest = request["guest"]
     channel, person = split_guest(guest)
+    if is_group(guest):
+        raise Refusal("refused", "this is a group: block a member, or remove it from `groups`")
     # The node blocks each linked id, whose channel may be off by now.
     is_linked = BOT.link_guests and find("fleet_linked:others_of")(guest)
     if not inbox().manager.get_channel(channel) and not is_linked:
@@ -370,6 +433,8 @@ async def block(request: Json) -> None:
     await controls().change(controls().blocked | {guest}, controls().taken_over)
     keys = await sessions_of(guest)
     await end_turns(keys)
+    if BOT.groups:
+        await groups().silence(set(all_ids(guest)))
     fleet_desk.end_waits(*keys)
     for each in all_ids(guest):
         fleet_erasure.end_wait(each)
@@ -391,9 +456,13 @@ async def erase(request: Json) -> Json:
     # An older HOME may know the guest under only one of these.
     ids = all_ids(guest)
     keys = await sessions_of(guest)
+    # The id of a group's conversation stands for all its members' turns.
+    if is_group(guest) and await look(Sessions.has, guest):
+        keys = {guest}
     if not keys and not is_channel(split_guest(guest)[0]):
         raise Refusal("refused", NO_CHANNEL)
-    count = len(keys)
+    group_count: int = await groups().erase(set(ids)) if await has_groups() else 0
+    count = len(keys) + group_count
     everybody: list[Session] = await look(Sessions.of_guest, "")
     expired = await fleet_erasure.sessions_with_jobs(agent) - {it.key for it in everybody}
     keys |= {key for key in expired if true_guest(key) in all_ids(guest)}
@@ -413,7 +482,8 @@ async def erase(request: Json) -> Json:
         await find("fleet_links:erase")(guest, request.get("keeps_links", False))
     await fleet_erasure.forget_ids({guest})
     await fleet_erasure.scrub(agent)
-    return {"erased": count, "guests": ids, "remains": fleet_erasure.remains(bool(shared))}
+    remains: list[str] = fleet_erasure.remains(bool(shared or group_count))
+    return {"erased": count, "guests": ids, "remains": remains}
 
 
 async def forget_batch() -> bool:
@@ -430,6 +500,8 @@ async def forget_batch() -> bool:
             await controls().end_takeovers(*keys)
             await fleet_erasure.delete(agent, set(keys))
         else:
+            if await has_groups():
+                await groups().forget_quiet(busy)
             await fleet_erasure.scrub(agent)
         return bool(keys)
 
@@ -437,7 +509,10 @@ async def forget_batch() -> bool:
 async def next_erasure_ms() -> int | None:
     """Allows the same delay as a running bot has, so that one start erases a whole hour."""
     found: list[Session] = await look(Sessions.of_guest, "")
-    due_s = min((it.updated_ms / 1000 + BOT.kept_s(it.channel) for it in found), default=math.inf)
+    times = [(it.updated_ms, it.channel) for it in found]
+    if BOT.forget_after_s and await has_groups():
+        times += await groups().last_turns()
+    due_s = min((ms / 1000 + BOT.kept_s(channel) for ms, channel in times), default=math.inf)
     return int((due_s + RETENTION_PAUSE_S) * 1000) if math.isfinite(due_s) else None
 
 
@@ -505,7 +580,8 @@ def quieten_telegram() -> None:
     owner = "nanobot.channels.telegram.runtime:TelegramChannel"
 
     def is_taken_over(chat: str) -> bool:
-        return bool(fleet_inbox.opened) and f"telegram:{chat}" in controls().taken_over
+        keys = {f"telegram:{chat}", group_key("telegram", chat)}
+        return bool(fleet_inbox.opened) and not keys.isdisjoint(controls().taken_over)
 
     @replaces(owner, "_start_typing")
     def start_typing(original: Function, channel: Any, chat: str) -> None:

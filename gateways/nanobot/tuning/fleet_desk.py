@@ -13,6 +13,7 @@ from fleet_node import ask_node
 from fleet_patch import find
 from fleet_rules import RULES
 from fleet_sessions import (
+    SPEAKER,
     WAITS,
     Json,
     asides_path,
@@ -25,7 +26,6 @@ from fleet_sessions import (
 from fleet_store import spawn
 
 DESK: Json = RULES["desk"]
-CALLS_PERSON: bool = "call_person" in BOT.tools
 # On these channels, a person's id and this ending name the chat with that person.
 CHAT_ENDINGS: dict[str, str] = {
     "telegram": "",
@@ -68,11 +68,12 @@ def begin_wait(key: str, guest: str, reason: str = "", answered_at: float = 0) -
     """`answered_at` is the time of the owner's last answer. She may still have the chat open."""
     known_ms = waits().get(key, {}).get("since_ms", 0)
     # A guest who asks again and again must not flood the owner.
-    if not CALLS_PERSON or now_ms() < known_ms + DESK["renewed_after_s"] * 1000:
+    if now_ms() < known_ms + DESK["renewed_after_s"] * 1000:
         return
     is_answering = abs(time.time() - answered_at) < DESK["answering_s"]
     delay_ms = DESK["answering_s"] * 1000 if is_answering else 0
     asked = [it.message.metadata for it in inbox().questions.values() if it.session == key]
+    asked = [it for it in asked if SPEAKER not in it or it[SPEAKER]["guest"] == guest]
     name = str(asked[-1].get("first_name") or "") if asked else ""
     waits().pop(key, None)
     waits()[key] = {
@@ -115,12 +116,29 @@ def end_waits(*keys: str) -> None:
         save_waits()
 
 
+def forget_caller(key: str, guests: set[str]) -> None:
+    """A group goes on waiting, because another member may have called, too."""
+    if wait := waits().get(key):
+        wait["reason"] = ""
+        if wait.get("call", {}).get("guest") in guests:
+            wait["call"] |= {"guest": key, "name": ""}
+        save_waits()
+
+
 def report(channel: str) -> Json:
     """The node's probes are also the timer of delayed calls, which so outlast a restart."""
     own = {key: it for key, it in waits().items() if key.startswith(f"{channel}:")}
     make_due_calls(*own)
     called = [it["since_ms"] for it in own.values() if "call" not in it]
     return {"waiting_guests": len(own), "wait_ms": max(called, default=0)}
+
+
+def member_of(message: Any) -> Json:
+    """Each aside of a group names its member, so that an erasure finds the aside."""
+    if not (speaker := message.metadata.get(SPEAKER)):
+        return {}
+    quotes: Json = {"quotes": speaker["quotes"]} if "quotes" in speaker else {}
+    return {"guest": speaker["guest"], "guest_name": speaker["name"]} | quotes
 
 
 async def add_asides(key: str, *new: Json) -> None:
@@ -131,16 +149,16 @@ async def add_asides(key: str, *new: Json) -> None:
 
 
 async def give_notice(message: Any) -> None:
-    key = message.session_key
-    if BOT.notice and all(it.get("kind") != "notice" for it in read_asides(key)):
+    asides: list[Json] = read_asides(message.session_key) if BOT.notice else []
+    told = [it.get("guest") for it in asides if it.get("kind") == "notice"]
+    if BOT.notice and member_of(message).get("guest") not in told:
         send(message.channel, message.chat_id, BOT.notice, dict(message.metadata))
-        await add_asides(key, {"author": "bot", "kind": "notice", "text": BOT.notice})
+        notice: Json = {"author": "bot", "kind": "notice", "text": BOT.notice}
+        await add_asides(message.session_key, notice | member_of(message))
 
 
 async def forget(keys: set[str]) -> None:
     end_waits(*keys)
-    if not CALLS_PERSON:
-        inbox().store.remove(WAITS)
     for key in keys:
         inbox().store.remove(asides_path(key))
         inbox().store.remove(web_chat_path(key))

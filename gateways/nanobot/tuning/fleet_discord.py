@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
+from fleet_bot import BOT
 from fleet_inbox import inbox
 from fleet_patch import Function, find, replaces
 from fleet_service import services
@@ -47,6 +48,11 @@ class Reader:
         with inbox().store.dropping_if_damaged(CURSORS):
             stored = json.loads(read_patiently(CURSORS))
             self.cursors = {int(chat): int(it) for chat, it in stored.items()}
+        # A named group is known before its first message, but its past is not for the bot.
+        if new := set(map(int, BOT.groups.get("discord", []))) - self.cursors.keys():
+            now: int = find("discord.utils:time_snowflake")(datetime.now(UTC))
+            self.cursors |= dict.fromkeys(new, now)
+            inbox().store.write(CURSORS, self.cursors)
 
     def advance(self, client: Any, message: Any) -> None:
         chat = message.channel.id

@@ -4,10 +4,13 @@ The session itself goes last, so that a repeat after a crash still finds the fil
 """
 
 import asyncio
+import hashlib
 import json
 import re
 import shutil
 import sqlite3
+import subprocess
+from collections.abc import Collection
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -25,10 +28,15 @@ from fleet_sessions import (
     true_guest,
 )
 
+# Records of groups, each by its session and its position.
+Turns = Collection[tuple[str, int]]
+
 # Exists while the free pages of the store may hold erased words.
 SCRUB_DUE: Path = DATA / "inbox/scrub-due"
 # nanobot keeps the results of jobs in this file until their service takes them.
 JOB_RESULTS: Path = DATA / "delivery/outbox.sqlite3"
+# `fleet_folders` fills this folder. An erasure also reaches it in a bot that has no sandbox now.
+SANDBOXES: Path = DATA / "sandboxes"
 # A record that matches may name a file: an attachment, an image's digest, or a folder of the node.
 MENTIONS_FILE: re.Pattern[str] = re.compile(r"/media/|/message-|[0-9a-f]{64}")
 # With these abilities, the bot can copy a guest's words to places that belong to no session.
@@ -39,20 +47,36 @@ def store_of(agent: Any) -> Path:
     return Path(agent.sessions.sessions_dir, "sessions.sqlite3")
 
 
-def attachments(store: Path, keys: set[str]) -> list[Path]:
-    """Returns the files that these sessions name, and no other session."""
-    own: list[str] = []
+def attachments(
+    store: Path, keys: set[str], turns: Turns = (), paths: Collection[str] = ()
+) -> list[Path]:
+    """Returns the files that these sessions, turns or paths name, and no other record."""
+    own: list[str] = [json.dumps(it, ensure_ascii=False) for it in paths]
     others: list[str] = []
     with closing(Sessions(store)) as sessions:
-        for key, record in sessions.db.execute("SELECT session_key, record FROM messages"):
+        rows = sessions.db.execute("SELECT session_key, position, record FROM messages")
+        for key, position, record in rows:
             if MENTIONS_FILE.search(text := decoded(record)):
-                (own if key in keys else others).append(text)
+                (own if key in keys or (key, position) in turns else others).append(text)
     own_text = "\n".join(own)
     other_text = "\n".join(others)
     files = [*DATA.glob("media/*/*"), *DATA.glob("session-images/*")]
     files += DATA.parent.glob(".tasks/message-*")
     names = {it: json.dumps(it.name, ensure_ascii=False)[1:-1] for it in files}
     return [it for it, name in names.items() if name in own_text and name not in other_text]
+
+
+async def unnamed(agent: Any, paths: Collection[str]) -> list[Path]:
+    """Returns those of these attachments that no record names."""
+    return await asyncio.to_thread(attachments, store_of(agent), set(), (), paths)
+
+
+def digest_of(key: str) -> str:
+    return hashlib.sha256(key.encode(errors="surrogatepass")).hexdigest()[:32]
+
+
+def sandboxes_of(key: str) -> list[Path]:
+    return list(SANDBOXES.glob(f"{digest_of(key)}-*"))
 
 
 def earlier_files(keys: set[str]) -> list[Path]:
@@ -80,8 +104,14 @@ async def sessions_with_jobs(agent: Any) -> set[str]:
     return set(filter(None, [*runs.values(), *(it.payload.session_key for it in jobs)]))
 
 
-def remove_files(agent: Any, keys: set[str]) -> None:
-    paths = attachments(store_of(agent), keys) + earlier_files(keys)
+def remove_files(agent: Any, keys: set[str], turns: Turns | None = None) -> None:
+    """With `turns`, the attachments of the sessions' other turns stay."""
+    paths = attachments(store_of(agent), keys if turns is None else set(), turns or ())
+    paths += earlier_files(keys)
+    # Nobody knows which member's words the files of a group have, so its whole folder goes.
+    if folders := [it for key in keys for it in sandboxes_of(key)]:
+        # A power cut during a command can leave a tree that is too deep for `rmtree`.
+        subprocess.run(["/bin/rm", "-rf", "--", *folders], capture_output=True, check=True)
     paths += [path for path, key in job_runs(agent).items() if key in keys]
     for name in map(find("nanobot.utils.helpers:safe_filename"), keys):
         paths.append(DATA / "webui" / f"{name}.jsonl")
@@ -99,10 +129,14 @@ def remove_files(agent: Any, keys: set[str]) -> None:
             memory._write_entries([it for it in summaries if it.get("session_key") not in keys])
 
 
-async def delete(agent: Any, keys: set[str]) -> None:
-    """Deletes sessions that have no running turn. `scrub` must follow."""
+def note_scrub() -> None:
     SCRUB_DUE.parent.mkdir(exist_ok=True)
     SCRUB_DUE.touch()
+
+
+async def delete(agent: Any, keys: set[str]) -> None:
+    """Deletes sessions that have no running turn. `scrub` must follow."""
+    note_scrub()
     await fleet_desk.forget(keys)
     await asyncio.to_thread(remove_files, agent, keys)
     for key in keys:
@@ -134,11 +168,16 @@ def remove_jobs(agent: Any, keys: set[str]) -> None:
     for job in agent.cron_service.list_jobs(include_disabled=True):
         if job.payload.session_key in keys:
             agent.cron_service.remove_job(job.id)
+    remove_results("$.delivery.session_key", keys)
+
+
+def remove_results(path: str, values: set[str]) -> None:
+    """Deletes the results of jobs that have one of these values at a path of JSON."""
     if JOB_RESULTS.exists() and JOB_RESULTS.stat().st_size:
-        query = "DELETE FROM deliveries WHERE json_extract(payload, '$.delivery.session_key') = ?"
+        query = "DELETE FROM deliveries WHERE json_extract(payload, ?) = ?"
         with closing(sqlite3.connect(JOB_RESULTS)) as db, db:
             db.execute("PRAGMA secure_delete=ON")
-            db.executemany(query, [(key,) for key in keys])
+            db.executemany(query, [(path, it) for it in values])
 
 
 def end_wait(guest: str) -> None:
@@ -153,9 +192,9 @@ def remains(is_in_group: bool) -> list[str]:
     """Names the places in HOME that may still hold a guest's words."""
     found: list[str] = []
     if opened := [it for it in SPREADING if BOT.opens(it)]:
-        found.append(f"The bot may have copied the text with its abilities {', '.join(opened)}.")
+        found.append(f"The bot may have copied the text, because it may use: {', '.join(opened)}.")
     if is_in_group:
-        found.append("Other members of a group chat may have quoted the guest.")
+        found.append("Other members of a group chat may have repeated the guest's words.")
     if unread := [*stores()[1:], *DATA.glob("inbox/*/*.damaged")]:
         example = unread[0].relative_to(DATA.parent)
         found.append(f"Files that the bot no longer reads stay unchanged, such as {example}.")

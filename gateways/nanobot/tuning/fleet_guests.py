@@ -7,8 +7,11 @@ Each way is closed at the one place that all its traffic passes, and by a list o
 | senders, their limits and their conversations | `fleet_admission` |
 | blocked guests, and conversations that a person has taken over | `fleet_controls` |
 | the node's tools | `fleet_tools` |
+| the commands of `allow: [sandbox]` | `fleet_sandbox` |
+| calls of tools that a model writes as text, and small contexts | `fleet_small_models` |
 | scheduled jobs | `fleet_jobs` |
 | linked chats and their codes | `fleet_links` |
+| group chats | `fleet_mentions`, `fleet_groups` |
 | the prompt, the tools and the memory | `fleet_persona` |
 | commands, and texts on their way to a chat | this file |
 | texts that a channel sends by itself | this file, with one function for each channel |
@@ -25,25 +28,26 @@ import fleet_admission
 import fleet_attachments
 import fleet_channels
 import fleet_controls
+import fleet_formats
 import fleet_inbox
 import fleet_jobs
 import fleet_persona
+import fleet_small_models
 import fleet_tools
 from fleet_bot import BOT
 from fleet_bot_inbox import BotInbox
-from fleet_formats import for_mail, for_whatsapp, without_reasoning
+from fleet_formats import for_channel, without_reasoning
 from fleet_inbox import MANAGER, OWN_CHANNEL
-from fleet_outbox import is_event
+from fleet_outbox import is_event, is_text
 from fleet_patch import Function, find, replaces, with_channel
+from fleet_service import ADDED
+from fleet_sessions import is_group
 
 # Streams have the model's words. Only a permitted command has a result.
 READABLE_EVENTS: tuple[str, ...] = ("StreamDeltaEvent", "StreamEndEvent", "CommandResultEvent")
 
 # The node shows 4 KiB of a tool's text, and searches beyond that for the rest of a secret.
 TOOL_TEXT_CHARS_MAX: int = 64 << 10
-
-# nanobot converts the text for its other channels, and the tuning's channels do so themselves.
-FORMATS: dict[str, Function] = {"whatsapp": for_whatsapp, "email": for_mail}
 
 
 def may_run(channel: str, sender: object, text: str) -> bool:
@@ -64,7 +68,8 @@ def close_commands() -> None:
     @replaces("nanobot.agent.loop", "command_text")
     def command_text(original: Function, message: Any) -> Any:
         is_permitted = may_run(message.channel, message.sender_id, message.content)
-        return original(message) if is_permitted else ""
+        # A command would act for all members of a group, or show them the owner's lists.
+        return original(message) if is_permitted and not is_group(message.session_key) else ""
 
 
 def close_texts() -> None:
@@ -79,7 +84,9 @@ def close_texts() -> None:
         is_readable = message.event is None or any(is_event(message, it) for it in READABLE_EVENTS)
         is_asked_for = is_event(message, "ContextCompactionEvent") and message.event.notify
         if is_readable or is_asked_for or message.channel == OWN_CHANNEL or not BOT.has_guests:
-            text = FORMATS.get(message.channel, str)(message.content)
+            # The tuning's channels format by themselves. A piece of a stream is no whole Markdown.
+            is_formatted = is_text(message) and message.channel not in ADDED
+            text = for_channel(message) if is_formatted else message.content
             await original(channel, replace(message, content=text))
 
 
@@ -181,11 +188,15 @@ def apply() -> None:
     fleet_persona.apply()
     fleet_attachments.apply()
     fleet_channels.apply()
+    fleet_formats.apply()
     fleet_inbox.inbox_class = BotInbox
     if BOT.tools:
         fleet_tools.apply()
+    if "sandbox" in BOT.allow:
+        find("fleet_sandbox:apply")()
     if BOT.has_guests:
         fleet_jobs.apply()
+        fleet_small_models.apply()
         close_reasoning()
         open_events()
         with_channel("slack", close_slack)
@@ -193,3 +204,5 @@ def apply() -> None:
     with_channel("discord", close_discord)
     with_channel("email", close_mail)
     with_channel("whatsapp", note_missing_link)
+    if BOT.groups:
+        find("fleet_mentions:apply")()

@@ -35,6 +35,7 @@ from fleet_sessions import (
     Sessions,
     all_ids,
     author_of,
+    is_group,
     milliseconds,
     read_asides,
     read_contact,
@@ -55,6 +56,7 @@ MEDIA: Path = DATA / "media"
 # Channels name a file in the text, like `[voice: PATH]`.
 NAMED_FILE: re.Pattern[str] = re.compile(r"\[\w+: (/[^\]\n]{1,400})\]")
 FILES_MAX: int = 20
+SPEAKERS_MAX: int = 200
 # Added to the time of a waiting guest's conversation, which then sorts first.
 WAITING_RANK: int = 10**14
 
@@ -115,6 +117,14 @@ def linked_with(guest: str) -> list[str]:
     return list(importlib.import_module("fleet_linked").others_of(guest)) if is_possible else []
 
 
+def speakers_in(sessions: Sessions, key: str) -> dict[str, Json]:
+    return dict(importlib.import_module("fleet_speakers").speakers_in(sessions, key))
+
+
+def named(speaker: Json) -> Json:
+    return {"guest": speaker["guest"], "guest_name": speaker["name"]}
+
+
 def files_of(record: Json) -> list[Json]:
     paths = map(Path, [*(record.get("media") or []), *NAMED_FILE.findall(text_of(record))])
     ids = {f"{it.parent.name}/{it.name}": 0 for it in paths if it.parent.parent.name == MEDIA.name}
@@ -140,7 +150,7 @@ def as_seen(record: Json) -> Json:
 class Reader:
     def __init__(self, sessions: Sessions) -> None:
         self.sessions: Sessions = sessions
-        self.waits: dict[str, Json] = read_waits()
+        self.waits: dict[str, Json] = read_waits() if VARIABLE in os.environ else {}
         self.blocked: set[str] = set()
         self.taken_over: set[str] = set()
         # The gateway reports a damaged file, and the owner must read chats to make up for it.
@@ -151,7 +161,8 @@ class Reader:
 
     def describe(self, session: Session) -> Json:
         latest = self.sessions.records(session.key, LAST_POSITION, backwards=True)
-        texts = (as_seen(it)["text"] for _, it in latest if author_of(it))
+        texts = ((author_of(it), as_seen(it)["text"]) for _, it in latest if author_of(it))
+        author, preview = next((it for it in texts if it[1]), ("", ""))
         wait = self.waits.get(session.key, {})
         contact = read_contact(session.key)
         mark = "[opted out] " if has_opted_out(session) else ""
@@ -160,16 +171,38 @@ class Reader:
             "guest": session.guest,
             "guest_name": contact.get("name") or session.name,
             "guest_address": contact.get("address", ""),
-            "channel": session.guest.partition(":")[0],
+            "channel": session.guest.partition(":")[0] or session.channel,
+            "is_group": is_group(session.key),
             "updated_ms": session.updated_ms,
             "message_count": self.sessions.message_count(session.key),
-            "preview": cut(mark + next(filter(None, texts), ""), PREVIEW_CHARACTERS_MAX),
+            "preview": cut(mark + preview, PREVIEW_CHARACTERS_MAX),
+            "preview_author": author,
             "is_taken_over": session.key in self.taken_over,
             "is_blocked": not self.blocked.isdisjoint([session.guest, *all_ids(session.guest)]),
             "waits_since_ms": wait.get("since_ms", 0),
             "wait_reason": wait.get("reason", ""),
             "linked": linked_with(session.guest),
         }
+
+    def of_guest(self, guest: str) -> list[Session]:
+        """Adds the groups in which the guest has addressed the bot."""
+        groups: list[Session] = self.sessions.groups() if guest else []
+        joined = [it for it in groups if guest in speakers_in(self.sessions, it.key)]
+        return self.sessions.of_guest(guest) + joined
+
+    def speakers(self, key: str) -> list[Json]:
+        found = speakers_in(self.sessions, key).values() if is_group(key) else []
+        return [
+            named(it) | {"is_blocked": it["guest"] in self.blocked}
+            for it in sorted(found, key=lambda it: -it["at_ms"])[:SPEAKERS_MAX]
+        ]
+
+    def members(self, key: str) -> dict[int, Json]:
+        """Returns the member of each record of a group, by the record's position."""
+        if not is_group(key):
+            return {}
+        with_speakers = importlib.import_module("fleet_speakers").with_speakers
+        return {at: named(it) for at, _, it in with_speakers(self.sessions.records(key, 0)) if it}
 
     def tool_calls(self, key: str, position: int, calls: list[Json]) -> Iterator[Json]:
         results: dict[object, str] = {}
@@ -216,12 +249,13 @@ class Reader:
         """Yields each message with its asides, because no cursor can point between them."""
         asides = self.asides(key)
         failed = self.refused_positions(key)
+        members = self.members(key)
         repeats = self.sessions.repeats(key)
         for position, record in self.sessions.records(key, start, backwards):
             group = asides.get(position, [])
             if position not in repeats and (author := author_of(record)):
                 calls = record.get("tool_calls")
-                message = as_seen(record) | {
+                message = as_seen(record) | members.get(position, {}) | {
                     "author": author,
                     "at_ms": milliseconds(record.get("timestamp")),
                     "tool_calls": list(self.tool_calls(key, position, calls)) if calls else [],
@@ -249,7 +283,7 @@ class Reader:
 
     def latest(self, request: Json) -> Json:
         start = parse_cursor(request["cursor"], LAST_POSITION)
-        found = self.sessions.of_guest(request["guest"])
+        found = self.of_guest(request["guest"])
         found.sort(key=self.rank, reverse=True)
         page: list[Json] = []
         reply = {"conversations": page, "total": len(found), "blocked": sorted(self.blocked)}
@@ -267,6 +301,7 @@ class Reader:
         session = self.sessions.get(request["conversation"])
         page: list[Json] = []
         reply: Json = {"conversation": self.describe(session), "messages": page}
+        reply["conversation"]["speakers"] = self.speakers(session.key)
         room = PAGE_BYTES
         for position, group in self.messages(session.key, start, backwards=True):
             if page and (len(page) + len(group) > request["limit"] or room < 0):
@@ -280,13 +315,19 @@ class Reader:
         transcripts: list[Json] = []
         room = PAGE_BYTES
         guests = [request["guest"], *linked_with(request["guest"])]
-        for session in sorted(it for guest in guests for it in self.sessions.of_guest(guest)):
+        found = {it.key: it for guest in guests for it in self.of_guest(guest)}
+        for _, session in sorted(found.items()):
             if session.key < first:
                 continue
             # Each row of CSV repeats these names.
             names = len(json.dumps([session.key, session.guest, session.name]))
             page: list[Json] = []
             for position, group in self.messages(session.key, start * (session.key == first)):
+                # A guest's export has no words of other members.
+                if request["guest"] and is_group(session.key):
+                    group = [it for it in group if it.get("guest") in guests]
+                if not group:
+                    continue
                 if room < 0:
                     return {"transcripts": transcripts, "next": f"{position} {session.key}"}
                 if not page:
@@ -305,11 +346,12 @@ class Reader:
                 continue
             waits_since = 0
             repeats = self.sessions.repeats(session.key)
+            members = self.members(session.key)
             for position, record in self.sessions.records(session.key, 0):
                 author = "" if position in repeats else author_of(record)
                 at = milliseconds(record.get("timestamp"))
                 if author == "guest":
-                    asked.append((at, session.guest))
+                    asked.append((at, members.get(position, {}).get("guest", session.guest)))
                     waits_since = waits_since or at
                 elif author and waits_since and not record.get("tool_calls"):
                     if not text_of(record).startswith(NO_ANSWER):

@@ -106,6 +106,10 @@ def of_telegram(update: Json) -> Json:
     else:
         text = f"{describe(kinds)}\n{caption}".strip()
     text = with_notes(text, pointers_of_telegram(message))
+    # In a group, these marks show whether the message addresses the bot.
+    marks: list[Json] = [*message.get("entities", []), *message.get("caption_entities", [])]
+    if mentions := [it for it in marks if it["type"] in ("mention", "text_mention")]:
+        envelope["entities"] = mentions
     return number | {"message": envelope | {"text": text}}
 
 

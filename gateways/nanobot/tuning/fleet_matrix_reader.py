@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from fleet_bot import BOT
 from fleet_outbox import AGE_MAX_S
 from fleet_patch import find
 from fleet_questions import Inbox
@@ -22,6 +23,7 @@ PAGES_MAX: int = 20
 UNREADABLE_MAX: int = 100
 KEY_WAIT_S: float = 3600
 JOIN_PAUSE_S: float = 20
+GROUPS: list[str] = BOT.groups.get("matrix", [])
 
 
 def is_message(event: Any) -> bool:
@@ -45,6 +47,8 @@ class Reader:
         self.invitations: dict[str, float] = {}
         self.unreadable: dict[str, dict[str, Any]] = {}
         self.next_join_at: float = 0
+        # The server does not repeat an invitation that came before the owner named the group.
+        self.untried_groups: set[str] = set(GROUPS)
         with inbox.store.dropping_if_damaged(self.path):
             saved = json.loads(read_patiently(self.path))
             self.token = saved["token"]
@@ -140,7 +144,7 @@ class Reader:
     def note(self, room: Any, event: Any) -> None:
         """Notes an event that the channel has handled."""
         sender = event.source.get("sender")
-        if not is_message(event) or not self.channel.is_allowed(sender):
+        if not is_message(event) or not (room.room_id in GROUPS or self.channel.is_allowed(sender)):
             return
         if isinstance(event, find("nio:MegolmEvent")):
             warn(f"matrix chat {room.room_id} has a message whose key the bot lacks")
@@ -175,6 +179,12 @@ class Reader:
             if room in rooms.join or room in rooms.leave or time.time() - at > AGE_MAX_S:
                 del self.invitations[room]
                 self.save()
+        for room in self.untried_groups.difference(self.client.rooms):
+            await self.channel._join_room_safe(room)
+        self.untried_groups.clear()
+        for room in rooms.invite.keys() & GROUPS:
+            self.invitations.setdefault(room, time.time())
+            self.next_join_at = 0
         if self.invitations and time.monotonic() >= self.next_join_at:
             self.next_join_at = time.monotonic() + JOIN_PAUSE_S
             for room in self.invitations:

@@ -9,6 +9,7 @@ import json
 import random
 import time
 from collections import Counter, deque
+from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
@@ -16,11 +17,12 @@ from pathlib import Path
 from typing import Any
 
 from fleet_books import books
+from fleet_bot import BOT
 from fleet_marks import REFUSED, Mark
 from fleet_patch import find
 from fleet_rules import RULES
 from fleet_service import Refused, services
-from fleet_sessions import UNSENT
+from fleet_sessions import BY_OWNER, UNSENT
 from fleet_store import Store, read_patiently, spawn, storable, warn
 
 LIMITS: dict[str, int] = RULES["outbox"]
@@ -97,7 +99,8 @@ class Outbox:
         self.answers: dict[Path, Answer] = {}
         # By channel: the messages that this process has given up.
         self.refused: Counter[str] = Counter()
-        # Only a success removes a key, so every way to lose an owner's answer leaves a mark.
+        # Only a success removes a key, so every way to lose an owner's answer, or the answer to a
+        # note of the node, leaves a mark.
         self.unsent: list[str] = []
         with store.dropping_if_damaged(UNSENT):
             self.unsent = list(json.loads(read_patiently(UNSENT)))
@@ -134,8 +137,11 @@ class Outbox:
 
     def drop(self, chats: set[tuple[str, str]]) -> None:
         """Deletes the waiting answers for some chats, each named by its channel and its id."""
+        self.drop_if(lambda message: (message.channel, message.chat_id) in chats)
+
+    def drop_if(self, is_unwanted: Callable[[Any], bool]) -> None:
         for path, answer in list(self.answers.items()):
-            if (answer.message.channel, answer.message.chat_id) in chats:
+            if is_unwanted(answer.message):
                 del self.answers[path]
                 self.store.remove(path)
                 # A channel repeats a send by itself for some seconds.
@@ -243,7 +249,9 @@ class Outbox:
         finally:
             answer.sending = None
             answer_name.set("")
-        self.set_unsent([it for it in self.unsent if it not in answer.questions])
+        # An apology tells the guest no outcome.
+        if answer.message.content != BOT.apology or BY_OWNER in answer.message.metadata:
+            self.set_unsent([it for it in self.unsent if it not in answer.questions])
         if not services[answer.message.channel].confirms_later:
             books[answer.message.channel].note_delivery()
         return 0

@@ -89,7 +89,7 @@ def skills_of(workspace: Path, _note: bytes) -> str:
         head = find("nanobot.agent.skills:parse_skill_metadata")(text) or {}
         summary = text if head.get("always") else head.get("description", "")
         lines.append(f"- {path.parent.name}/SKILL.md: {summary}")
-    if lines and BOT.opens("shell"):
+    if lines and (BOT.opens("shell") or BOT.opens("sandbox")):
         lines.append(f"These paths begin at {workspace / 'skills'}.")
     advice = f"If one of these skills fits a message, first read the skill with `{SKILL_TOOL}`."
     return "\n".join([advice, *lines]) if lines else ""

@@ -57,6 +57,11 @@ class Question:
     # Set once the bot has said something.
     fate: str = ""
 
+    def take_back(self) -> None:
+        """Prepares another turn, so that the end of the present one does not end the question."""
+        self.is_published = self.is_in_turn = self.is_read = False
+        self.answer_so_far = ""
+
 
 def key_of(message: Any) -> str:
     # A repeat can have other words about its file or its thread, and SMS looks the key up itself.
@@ -136,7 +141,7 @@ class Inbox:
         key = message.metadata[KEY]
         channel = self.manager.get_channel(message.channel)
         if key in self.outbox.resumed_keys or key in self.store.known:
-            self.forget(key, path)
+            self.drop_stored(message, path)
         elif key in self.questions:
             # The service has repeated the message while this file could not be read.
             self.store.remove(path)
@@ -144,17 +149,20 @@ class Inbox:
             # The owner may switch the channel on again.
             if time.time() - entry["at"] > AGE_MAX_S:
                 self.outbox.give_up(message.channel, message.chat_id, "the channel is off")
-                self.forget(key, path)
+                self.drop_stored(message, path)
         elif entry["attempt"] >= ATTEMPTS_MAX:
             reason = f"the gateway has ended in {ATTEMPTS_MAX} turns for the message"
             self.outbox.give_up(message.channel, message.chat_id, reason)
-            self.forget(key, path)
+            self.drop_stored(message, path)
         else:
             services[message.channel].resume(channel, message)
             books[message.channel].take(message.chat_id, message.metadata)
             question = self.keep(message, path, entry | {"attempt": entry["attempt"] + 1})
             if self.is_loaded:
                 spawn(self.publish(question))
+
+    def drop_stored(self, message: Any, path: Path) -> None:
+        self.forget(message.metadata[KEY], path)
 
     async def await_room(self) -> None:
         while len(self.questions) + len(self.outbox.answers) >= STORED_MAX:
@@ -229,8 +237,7 @@ class Inbox:
         if not failed or failed[0].disk_failures >= ATTEMPTS_MAX:
             return False
         for question in failed:
-            question.is_published = question.is_in_turn = question.is_read = False
-            question.answer_so_far = ""
+            question.take_back()
             question.disk_failures += 1
         spawn(self.publish_again(failed))
         return True

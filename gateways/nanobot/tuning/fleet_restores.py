@@ -7,7 +7,7 @@ from pathlib import Path
 import fleet_erasure
 import fleet_people
 from fleet_bot import BOT
-from fleet_controls import controls, erase, is_channel, look, sender_of
+from fleet_controls import controls, erase, has_groups, is_channel, look, sender_of
 from fleet_inbox import inbox
 from fleet_patch import find
 from fleet_service import SMS
@@ -54,7 +54,8 @@ async def known_guests() -> set[str]:
         *(guest_id(channel, it) for channel, it in paired if is_channel(channel)),
         *(guest_id(channel, it) for channel, known in fleet_people.people.items() for it in known),
         *(it for group in groups for it in group),
-    }
+        *(await find("fleet_groups:known_guests")() if await has_groups() else ()),
+    } - {""}
 
 
 async def erase_again(path: Path) -> None:

@@ -11,7 +11,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from fleet_bot import BOT, person_of
+from fleet_bot import person_of
 from fleet_people import ids_of
 from fleet_rules import RULES
 
@@ -28,6 +28,10 @@ LINKS: Path = DATA / "inbox/links/guests.json"
 # The tuning's keys: the guest in a session's metadata, and the mark of an owner's message.
 GUEST: str = "fleet_guest"
 BY_OWNER: str = "_fleet_owner"
+# In a message of a group: the note on its member, in the form of `GUEST`, and the group's title.
+SPEAKER: str = "_fleet_speaker"
+TITLE: str = "_fleet_title"
+GROUP_KEY: re.Pattern[str] = re.compile(r"(telegram|slack|discord|matrix):group:")
 # The cluster's names for nanobot's channels.
 CHANNEL_NAMES: dict[str, str] = {"email": "mail", "websocket": "api"}
 JOBS: tuple[str, ...] = ("cli", "cron", "dream", "heartbeat", "subagent", "system")
@@ -56,10 +60,20 @@ class Session(NamedTuple):
     # nanobot's name of the channel.
     channel: str
     chat: str
+    # A group has no guest, and its title as the name.
     guest: str
     name: str
     # The metadata that leads an answer into the right thread.
     route: Json
+
+
+def group_key(channel: str, group: str) -> str:
+    """Differs from nanobot's own key, whose session may be from a time without guests."""
+    return f"{channel}:group:{group}"
+
+
+def is_group(key: str) -> bool:
+    return bool(GROUP_KEY.match(key))
 
 
 def guest_id(channel: str, sender: object) -> str:
@@ -95,6 +109,8 @@ def guess_guest(channel: str, place: str) -> Json:
 
 def true_guest(key: str, noted: str = "") -> str:
     """Returns a session's guest. Reads old data: 0.5.0 stored the sender of jobs as the guest."""
+    if is_group(key):
+        return ""
     channel, _, place = key.partition(":")
     is_known = noted not in ("", guest_id(channel, JOB_SENDER))
     return noted if is_known else str(guess_guest(channel, place)["guest"])
@@ -139,7 +155,7 @@ def decoded(record: str | bytes) -> str:
 
 def read_waits() -> dict[str, Json]:
     with suppress(FileNotFoundError, ValueError, TypeError):
-        return dict(json.loads(WAITS.read_text())) if "call_person" in BOT.tools else {}
+        return dict(json.loads(WAITS.read_text()))
     return {}
 
 
@@ -195,6 +211,7 @@ class Sessions:
         for key, updated, noted in rows:
             channel, _, place = key.partition(":")
             if place and channel not in JOBS and not key.startswith(TRIALS):
+                place = place.removeprefix("group:")
                 it = json.loads(noted) if noted else guess_guest(channel, place)
                 about = (it["chat"], true_guest(key, it["guest"]), it["name"], it["route"])
                 yield Session(key, milliseconds(updated), channel, *about)
@@ -206,6 +223,9 @@ class Sessions:
 
     def on(self, channel: str) -> Iterator[Session]:
         return self.select("AND key GLOB ?", f"{channel}:*")
+
+    def groups(self) -> list[Session]:
+        return [it for it in self.select("AND key GLOB '*:group:*'") if is_group(it.key)]
 
     def guests_on(self, channel: str) -> set[str]:
         return {it.guest for it in self.on(channel)}

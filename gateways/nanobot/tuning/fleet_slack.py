@@ -6,12 +6,13 @@ Webhooks wait while the bot is away. A socket's events do not.
 import asyncio
 import json
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 from fleet_books import books
+from fleet_bot import BOT
 from fleet_inbox import inbox
 from fleet_kinds import NOTES, describe
 from fleet_listener import is_same, listen, signature, web
@@ -93,6 +94,11 @@ def counting(channel: Any, event: Json) -> Iterator[None]:
         books["slack"].close_unless_taken(chat, event.get("ts"), fate)
 
 
+def gated(channel: Any, event: Json) -> Any:
+    has_gate: bool = "slack" in BOT.groups and event.get("channel_type") != "im"
+    return find("fleet_mentions:gate_slack")(channel, event) if has_gate else nullcontext()
+
+
 class Webhooks:
     """Stands in for the socket of nanobot's channel."""
 
@@ -131,7 +137,7 @@ class Webhooks:
         event = payload.get("event", {})
         if not inbox().knows(fingerprint("slack", event.get("channel"), event.get("ts"))):
             passed = SimpleNamespace(type="events_api", envelope_id="", payload=payload)
-            with counting(self.channel, event):
+            with counting(self.channel, event), gated(self.channel, event):
                 await self.channel._on_socket_request(self, passed)
         await inbox().store.copied()
         return web.Response(text=payload.get("challenge", ""))
@@ -165,7 +171,8 @@ def take_webhooks() -> None:
     @replaces(SOCKET, "run_message_listeners")
     async def listen_to_socket(original: Function, client: Any, sent: Json, raw: str) -> None:
         event = sent.get("payload", {}).get("event", {})
-        with counting(inbox().manager.get_channel("slack"), event):
+        channel = inbox().manager.get_channel("slack")
+        with counting(channel, event), gated(channel, event):
             await original(client, sent, raw)
 
     @replaces(CHANNEL, "__init__")

@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 from fleet_books import books
-from fleet_formats import for_mail
+from fleet_formats import for_channel
 from fleet_inbox import inbox
 from fleet_kinds import describe
 from fleet_listener import is_same, listen, web
@@ -41,6 +41,8 @@ TIMEOUT_S: float = 20
 # All attempts of a webhook share 15 s, so a silent voter must not use them up.
 REPEATS: str = "#ct=1000&rt=4000&rc=5&rp=all"
 TEXT_CHARACTERS_MAX: int = 1600
+# Smart encoding may replace any other character, and would turn 1½ into 11/2.
+FRAGILE: re.Pattern[str] = re.compile("[^\0-\x7f\xa0£€‘’“”„«»–—…•À-ÖØ-öø-ſ]")
 CHECK_PAUSE_S: float = 60
 FAILED_CHECK_PAUSE_S: float = 10
 SEND_POLL_S: float = 0.1
@@ -226,7 +228,7 @@ class SmsChannel(BaseChannel):  # type: ignore[misc]
         await inbox().await_end_of_hold()
         if self.has_stopped(answer.chat_id):
             raise Refused("the guest's STOP")
-        parts = parts_of(for_mail(answer.content))
+        parts = parts_of(for_channel(answer))
         if answer.media and not parts:
             raise Refused("a file, which no SMS can carry")
         name = answer_name.get()
@@ -237,7 +239,7 @@ class SmsChannel(BaseChannel):  # type: ignore[misc]
         callback = f"{self.config.webhook_url}?{urlencode(about)}{REPEATS}"
         form = {"To": answer.chat_id, "From": self.config.number, "StatusCallback": callback}
         # One curly apostrophe would otherwise more than double the number of paid segments.
-        form["SmartEncoded"] = "true"
+        form["SmartEncoded"] = "false" if FRAGILE.search(answer.content) else "true"
         self.sending_to.add(answer.chat_id)
         try:
             for number in range(self.progress.get(name, 0) if name else 0, len(parts)):

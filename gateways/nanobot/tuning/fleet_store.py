@@ -5,7 +5,7 @@
 | `questions/TIME.json` | a message whose turn has not ended |
 | `answers/TIME.json` | an answer that the service has not accepted |
 | `known.json` | fingerprints of the last messages, because services repeat messages |
-| `unsent.json` | keys of the owner's answers that no service has accepted |
+| `unsent.json` | keys of the owner's answers, and of notes, whose words no service has accepted |
 | `guests.json` | the number of each guest's messages on one day |
 | `accounts.json` | the bot's public name at Telegram |
 | `controls.json` | blocked guests, and sessions that a person has taken over |

@@ -22,6 +22,7 @@ from fleet_patch import Function, find, replaces, require_attributes
 from fleet_questions import ROOM_PAUSE_S, STORED_MAX
 from fleet_service import Contact, Service, contacts, services
 from fleet_store import ATTEMPTS_MAX, Store, fingerprint, spawn
+from fleet_uploads import note_name
 
 MODULE: str = "nanobot.channels.telegram.runtime"
 CHANNEL: str = f"{MODULE}:TelegramChannel"
@@ -57,6 +58,13 @@ def place_of(update: Any) -> tuple[str, int]:
     """Returns the chat and the id under which the books know an update."""
     message = update.message
     return (str(message.chat_id), message.message_id) if message else ("", update.update_id)
+
+
+def note_names(message: Any) -> None:
+    """The channel also downloads the file of a quoted message."""
+    for each in filter(None, (message.reply_to_message, message)):
+        for file in filter(None, (each.document, each.audio, each.video, each.animation)):
+            note_name(file.file_name, "telegram", str(message.chat_id), file.file_unique_id)
 
 
 class Updates(asyncio.Queue[Any]):
@@ -207,6 +215,8 @@ def guard() -> None:
     async def process(original: Function, application: Any, update: Any) -> None:
         if update.message or LEFT in update.api_kwargs:
             books["telegram"].arrive(*place_of(update))
+        if update.message:
+            note_names(update.message)
         await original(application, update)
         if telegram.updates:
             spawn(telegram.updates.release(update))

@@ -5,13 +5,13 @@ from typing import Any
 
 import fleet_desk
 from fleet_bot import BOT
-from fleet_controls import first_key_of, look, sender_of
+from fleet_controls import first_key_of, guest_of_job, sender_of
 from fleet_inbox import AGENT, OWN_CHANNEL, inbox
 from fleet_node import ask_node
 from fleet_patch import Function, find, replaces
 from fleet_persons import CHANNEL
 from fleet_rules import RULES
-from fleet_sessions import JOBS, Json, Sessions
+from fleet_sessions import JOBS, Json, is_group
 from fleet_store import warn
 
 TOOLS: Json = RULES["tools"]
@@ -23,12 +23,14 @@ async def who_asks() -> Json:
     request = find("nanobot.agent.tools.context:current_request_context")()
     session = request.session_key
     stamp = {"conversation": session, "guest": "", "message": request.turn_id or uuid.uuid4().hex}
+    if is_group(session):
+        stamp["group"] = session.replace(":group:", ":", 1)
     if keys := inbox().in_turn(session):
         message = inbox().questions[keys[0]].message
         return stamp | {"guest": sender_of(message), "message": first_key_of(message)}
     if session.partition(":")[0] in (OWN_CHANNEL, *JOBS):
         return stamp
-    return stamp | {"guest": await look(Sessions.guest_of, session)}
+    return stamp | {"guest": await guest_of_job(session, request.metadata)}
 
 
 async def execute(tool: Any, /, **arguments: object) -> Any:

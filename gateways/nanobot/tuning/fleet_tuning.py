@@ -67,7 +67,7 @@ def describe(installation: Path) -> None:
             continue
         try:
             apply(part)
-            for name in (*WATCHED, "whatsapp", "slack", "discord"):
+            for name in (*WATCHED, "whatsapp", "slack", "discord", "signal"):
                 if (installation / "channels" / name).exists():
                     plugins[name].load_channel_class()
             fitting.append(part)

@@ -142,7 +142,7 @@ class WebChannel(BaseChannel):  # type: ignore[misc]
             if reason := self.why_closed(visitor, bool(chat) or request["is_admitted"]):
                 books[WEB].take(visitor, about)
                 books[WEB].close(visitor, reason)
-                return {"is_stored": False}
+                return {"is_stored": False, "is_final": reason == "blocked"}
             message = {"id": request["id"], "text": request["text"], "own": True}
             await self.append(visitor, message)
         # A repeat goes to the inbox, too, because a crash may have come between the two writes.
@@ -164,7 +164,7 @@ class WebChannel(BaseChannel):  # type: ignore[misc]
     async def contact(self, request: Json) -> Json:
         if is_stored := await fleet_visitors.keep_contact(request["visitor"], request["contact"]):
             self.note_change(request["visitor"])
-        return {"is_stored": is_stored}
+        return {"is_stored": is_stored, "is_final": not is_stored}
 
     async def news(self, request: Json) -> Json:
         self.note_activities()

@@ -18,6 +18,7 @@ from fleet_patch import Function, find, replaces, require_attributes
 from fleet_people import holders
 from fleet_service import Service, is_final_status, services
 from fleet_store import warn
+from fleet_uploads import note_name
 
 CHANNEL: str = "nanobot.channels.whatsapp.runtime:WhatsAppChannel"
 PHONES: str = "s.whatsapp.net"
@@ -77,6 +78,7 @@ async def pass_on(handle: Function, channel: Any, client: Any, event: Any) -> bo
     codec = find("google.protobuf.json_format")
     if not (content := of_whatsapp(codec.MessageToDict(event.Message))):
         return False
+    note_name(content.get("documentMessage", {}).get("fileName"), "whatsapp", event.Info.ID)
     event.Message.Clear()
     codec.ParseDict(content, event.Message)
     try:

@@ -16,7 +16,7 @@ from typing import Any
 
 from fleet_books import books
 from fleet_echoes import take_echo
-from fleet_formats import for_whatsapp
+from fleet_formats import for_channel
 from fleet_graph import (
     PASSING_CODES,
     Graph,
@@ -38,6 +38,7 @@ from fleet_quotes import quotes
 from fleet_service import CLOUD, Contact, Service, contacts, services
 from fleet_sessions import BY_OWNER, DATA, Json, guest_id
 from fleet_store import fingerprint, warn
+from fleet_uploads import note_name
 
 TEXT_CHARACTERS_MAX: int = 4096
 FILE_KINDS: tuple[str, ...] = ("image", "audio", "video", "document", "sticker")
@@ -114,7 +115,7 @@ def parts_of(answer: Any) -> list[Any]:
     if WHOLE in answer.metadata:
         return [answer]
     mark = Mark.of(answer.chat_id, answer.content, time.time())
-    answer = replace(answer, content=for_whatsapp(answer.content))
+    answer = replace(answer, content=for_channel(answer))
     answer.metadata = answer.metadata | {WHOLE: mark}
     if answer.metadata.get("template"):
         return [answer]
@@ -273,6 +274,7 @@ class CloudChannel(BaseChannel):  # type: ignore[misc]
         files: list[str] = []
         if kind in FILE_KINDS and not inbox().knows(key) and self.is_allowed(person):
             files = await self.fetch(message[kind], key)
+            note_name(message[kind].get("filename"), CLOUD, message["id"])
             caption = message[kind].get("caption") or f"[{kind}]"
             text = caption if files else f"{text} [its file{NOTES['unseen']}]"
         if self.is_allowed(person):

@@ -21,6 +21,4 @@ const HAS_GUESTS = BOT !== undefined && BOT.audience !== "me";
 /** @type {(...abilities: string[]) => boolean} */
 const allowsAny = (...abilities) => abilities.some((it) => BOT.allow.includes(it));
 
-const CALLS_PERSON = BOT?.tools?.includes("call_person") === true;
-
-module.exports = { BOT, CALLS_PERSON, HAS_GUESTS, allowsAny };
+module.exports = { BOT, HAS_GUESTS, allowsAny };

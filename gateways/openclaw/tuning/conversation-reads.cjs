@@ -8,7 +8,7 @@ const { comparable, isJob, split } = require("./guest-ids.cjs");
 const { Refusal } = require("./refusal.cjs");
 const { desk: DESK } = require("./rules.json");
 const { blocks, isBlocked, takeovers, waits } = require("./silence.cjs");
-const { Activity, cut, shownText, toMessages } = require("./transcript.cjs");
+const { Activity, authorOf, cut, shownText, toMessages } = require("./transcript.cjs");
 const { markRefused } = require("./unsent.cjs");
 const { idsOf } = require("./whatsapp-numbers.cjs");
 
@@ -74,10 +74,11 @@ function conversationsOf(sessions, guest) {
 /** @type {(store: Store, session: Session) => object} */
 function describe(store, session) {
   let preview = "";
+  let author = "";
   let name = "";
   for (const { message } of store.entries(session, "DESC").take(NAME_DEPTH)) {
     const text = shownText(message);
-    preview ||= text;
+    if (text && !preview) [preview, author] = [text, authorOf(message)];
     if (!text || message.role !== "user") continue;
     name = message.__openclaw?.senderName ?? "";
     break;
@@ -90,6 +91,7 @@ function describe(store, session) {
     updated_ms: session.updatedMs,
     message_count: store.countMessages(session),
     preview: cut(preview, PREVIEW_MAX),
+    preview_author: author,
     is_taken_over: takeovers().all.has(session.key),
     is_blocked: isBlocked(session.guest),
     waits_since_ms: waits().all.get(session.key)?.atMs,

@@ -10,6 +10,7 @@ const guestReplies = require("./guest-replies.cjs");
 const { beginTurn } = require("./guests.cjs");
 const { awaitCopy, importSdk } = require("./helpers.cjs");
 const { Outbox } = require("./outbox.cjs");
+const { asTyped, keepAngles } = require("./signs.cjs");
 const { awaitEndOfHold, obstacle } = require("./silence.cjs");
 const { lastFailure } = require("./telegram-sends.cjs");
 
@@ -80,8 +81,10 @@ function checkBatch(answer, result) {
 async function sendAgain(answer) {
   const { sendDurableMessageBatch } = await importSdk("channel-outbound");
   const { getRuntimeConfig } = await importSdk("runtime-config-snapshot");
+  const { channel, isTyped } = answer.batch;
   // OpenClaw ties the original objects to their turn, and would refuse them now.
-  const payloads = answer.batch.payloads.map((payload) => ({ ...payload }));
+  const payloads = answer.batch.payloads
+    .map((payload) => ({ ...payload, ...(isTyped && { text: asTyped(channel, payload.text) }) }));
   const call = { ...answer.batch, ...WITHOUT_QUEUE, payloads, cfg: getRuntimeConfig() };
   const send = () => sendDurableMessageBatch(call);
   await runAttempt(answer, "batch", () => guestReplies.sendChecked(send));
@@ -121,6 +124,7 @@ function batchOfReply({ channel, accountId, agentId, admission, ctxPayload }, pa
  * @type {(deliver: Function, turn: object) => Function}
  */
 const replyThroughOutbox = (deliver, turn) => async (payload, info, ...rest) => {
+  keepAngles(turn.channel, payload);
   const batch = batchOfReply(turn, payload, info.kind);
   if (!batch) return deliver(payload, info, ...rest);
   const answer = outbox().add(batch);
@@ -199,6 +203,7 @@ const sendMessageBatch = (send) => async (call, ...rest) => {
   // A job's result may be for a blocked guest. The outbox goes on, because a block empties it.
   if (obstacle() && !currentAttempt()) await awaitEndOfHold();
   guestReplies.checkBatch(call);
+  for (const payload of call.payloads) keepAngles(call.channel, payload);
   if (guestReplies.isOfAbandonedTurn(call)) return postNotice(call);
   return guestReplies.sendChecked(() => batchThroughOutbox(send)(call, ...rest));
 };

@@ -5,10 +5,10 @@
 const { randomUUID } = require("node:crypto");
 
 const asides = require("./asides.cjs");
-const { BOT, CALLS_PERSON } = require("./bot.cjs");
+const { BOT } = require("./bot.cjs");
 const { outbox } = require("./delivery.cjs");
 const { askNode } = require("./node-tools.cjs");
-const { Records, nextTimeMs } = require("./records.cjs");
+const { nextTimeMs } = require("./records.cjs");
 const { desk: DESK } = require("./rules.json");
 const { SessionStore } = require("./session-store.cjs");
 const { takeovers, waits } = require("./silence.cjs");
@@ -61,7 +61,7 @@ function callIfDue(wait) {
 function beginWait(key, guest, reason = "") {
   // A guest who asks again and again must not flood the owner.
   const renewalMs = waits().all.get(key)?.atMs + DESK.renewed_after_s * 1000;
-  if (!CALLS_PERSON || Date.now() < renewalMs) return;
+  if (Date.now() < renewalMs) return;
   // An owner who has just answered may still have the chat open.
   const answeringMs = DESK.answering_s * 1000;
   const isAnswering = Math.abs(Date.now() - takeovers().all.get(key)?.answeredMs) < answeringMs;
@@ -76,10 +76,10 @@ function beginWait(key, guest, reason = "") {
   callIfDue(wait);
 }
 
-/** @type {(key: string) => void} Also covers a wait from a time with `call_person`. */
+/** @type {(key: string) => void} */
 function endWait(key) {
   if (waits().all.has(key)) void askNode("fleet/news");
-  Records.of("waits").erase(({ id }) => id === key);
+  waits().erase(({ id }) => id === key);
 }
 
 /** @type {(channel: string) => object} The probes are also the timer of delayed calls. */

@@ -22,6 +22,7 @@ const { SessionStore, listDatabases } = require("./session-store.cjs");
 const { erasing, takeovers } = require("./silence.cjs");
 const { endTurns } = require("./takeover.cjs");
 const { isInTurn, noteAborted } = require("./unanswered.cjs");
+const { sweepUploads } = require("./uploads.cjs");
 const { hiddenId, idsOf } = require("./whatsapp-numbers.cjs");
 const { forget, forgetOlder } = require("./whatsapp-people.cjs");
 
@@ -83,6 +84,12 @@ async function eraseInChannel(guest, endsAdmission) {
         [jid, stanza?.attrs.from, stanza?.attrs.sender_pn].some(chat.isNamedIn));
     }
   }
+  // From the cursor of an older HOME, the bot would fetch the guest's words again.
+  if (chat.channel === "discord" && endsAdmission) {
+    for (const folder of Records.folders("discord/*")) {
+      Records.of(folder).erase(({ person }) => chat.isNamedIn(person));
+    }
+  }
   // The plugin would quote its cache to the model in the guest's next turn.
   const caches = chat.channel === "telegram" ? globalThis[TELEGRAM_CACHES] : undefined;
   for (const { messages } of caches?.values() ?? []) {
@@ -120,6 +127,8 @@ async function eraseSession(session) {
 
 /** @returns {Promise<void>} */
 async function rewriteFiles() {
+  // Until now, a row of the erased chat may have named such a file.
+  sweepUploads();
   for (const file of [rows.STATE, ...listDatabases()]) await rows.rewrite(file);
   // WhatsApp's plugin logs each text. The node keeps a log of its own, which has no texts.
   for (const file of find("logs/openclaw*.log")) fs.truncateSync(file);

@@ -12,6 +12,8 @@ const { bookOf } = require("./books.cjs");
 const { BOT, HAS_GUESTS, allowsAny } = require("./bot.cjs");
 const { importSdk } = require("./helpers.cjs");
 const { ModelTexts } = require("./model-texts.cjs");
+const { tools: TOOLS } = require("./rules.json");
+const { escapeMessage } = require("./signs.cjs");
 const { isSilentIn, isSilentTo } = require("./silence.cjs");
 
 /**
@@ -27,6 +29,7 @@ const NOTICE_FLAGS = ["isReasoning", "isCompactionNotice", "isFallbackNotice", "
 const QUOTE_KEYS = ["replyToId", "replyToTag", "replyToCurrent"];
 const MEDIA_KEYS = ["mediaUrl", "mediaUrls", "attachments", "audioAsVoice", "trustedLocalMedia"];
 const REMEMBERED_MAX = 10_000;
+const WRITTEN_CALL = new RegExp(TOOLS.as_text.join("|"));
 
 /** @type {AsyncLocalStorage<{ isOpen: boolean }>} */
 const checkedSends = new AsyncLocalStorage();
@@ -173,17 +176,20 @@ const textIn = (content) =>
 const withoutReasoning = (text) => text.replace(/<(think|thinking|thought)>.*?<\/\1>/gs, "")
   .split(/<\/(?:think|thinking|thought)>/).at(-1).split(/<(?:think|thinking|thought)>/)[0];
 
+/** @type {(content: unknown) => boolean} Returns whether a text has the call of a tool. */
+const writesCall = (content) => WRITTEN_CALL.test(withoutReasoning(textIn(content)));
+
 /** @type {(event: { message: any }, context: { sessionKey?: string }) => void} */
 function noteMessage({ message: { role, provider, stopReason, content } }, { sessionKey }) {
   // OpenClaw also writes its own texts into a transcript, as the provider "openclaw".
   const isOfModel = role === "assistant" && provider !== "openclaw" && stopReason !== "error";
-  if (!isOfModel || !sessionKey) return;
+  if (!isOfModel || !sessionKey || writesCall(content)) return;
   modelTexts().add(sessionKey, withoutReasoning(textIn(content)));
 }
 
 /**
  * Gives a failed turn a text. Without one, OpenClaw sends the refused message as a part of each
- * later turn, where the node cannot leave it out.
+ * later turn, where the node cannot leave it out. A model would also imitate its written call.
  * @type {(event: { message: any }) => object | undefined}
  */
 function endFailedTurn({ message }) {
@@ -191,7 +197,9 @@ function endFailedTurn({ message }) {
   const endings = HAS_GUESTS ? ["error", "stop", "length"] : ["error"];
   if (!endings.includes(message.stopReason) || !Array.isArray(message.content)) return undefined;
   const isBlank = (it) => it.type === "thinking" || it.text?.trim() === "";
-  if (!message.content.every(isBlank)) return undefined;
+  const isWrittenCall = HAS_GUESTS && writesCall(message.content);
+  if (isWrittenCall) console.error(TOOLS.as_text_cause);
+  else if (!message.content.every(isBlank)) return undefined;
   const content = [{ type: "text", text: BOT.apology }];
   return { message: { ...message, stopReason: "error", content } };
 }
@@ -199,6 +207,7 @@ function endFailedTurn({ message }) {
 /** @type {(api: any) => void} */
 function register(api) {
   api.on("before_message_write", endFailedTurn);
+  api.on("message_sending", escapeMessage);
   api.on("reply_payload_sending", ({ payload, ...origin }) => {
     if (origin.channel === "webchat") return undefined;
     if (!HAS_GUESTS) {
@@ -219,6 +228,7 @@ function register(api) {
     // OpenClaw takes reasoning for the answer if nothing follows its closing tag.
     const last = textIn(lastAssistant?.content);
     if (last.trim() && !withoutReasoning(last).trim()) return;
+    if (writesCall(lastAssistant?.content)) return;
     modelTexts().add(sessionKey, assistantTexts.join("\n"));
   });
 }

@@ -9,7 +9,7 @@ const { AsyncLocalStorage } = require("node:async_hooks");
 const { hash, randomUUID } = require("node:crypto");
 const { setTimeout: sleep } = require("node:timers/promises");
 
-const { BOT, CALLS_PERSON } = require("./bot.cjs");
+const { BOT } = require("./bot.cjs");
 const { outbox } = require("./delivery.cjs");
 const { endWait } = require("./desk.cjs");
 const { callGateway } = require("./gateway-client.cjs");
@@ -22,6 +22,7 @@ const { awaitEndOfHold, isBlocked, isSilentIn, takeovers } = require("./silence.
 const { locate, once, storeArrivals } = require("./takeover.cjs");
 const { answerToNote, openMessages, shownText } = require("./transcript.cjs");
 const { isInTurn } = require("./unanswered.cjs");
+const { noteUnsent, undelivered } = require("./unsent.cjs");
 
 /** @typedef {{ id: string, atMs: number, note?: string, request?: string }} Duty */
 
@@ -72,7 +73,9 @@ async function fulfil(duty) {
     // An outcome waits for the end of a takeover.
     if (duties().all.get(key) !== duty || (duty.note && takeovers().all.has(key))) return;
     const batch = { accountId: "default", ...chat, payloads: [{ text }], session: { agentId, key } };
-    if (text && !isSilentIn(key)) outbox().post(`hand-back ${atMs}`, batch);
+    // The outbox takes the mark of a note away by this id, but an apology tells no outcome.
+    const id = (text !== BOT.apology && duty.request) || `hand-back ${atMs}`;
+    if (text && !isSilentIn(key)) outbox().post(id, batch);
     duties().delete(key);
     await awaitCopy();
   } catch (error) {
@@ -86,28 +89,31 @@ async function handBack({ conversation: key }) {
   if (isTakenOver) await storeArrivals(key);
   else SessionStore.read((store) => store.session(key));
   const { note, request } = duties().all.get(key) ?? {};
-  const isOwed = isTakenOver && (note || (CALLS_PERSON && lastAnswer(key) === undefined));
+  const isOwed = isTakenOver && (note || lastAnswer(key) === undefined);
   if (isOwed) duties().putOrThrow({ id: key, atMs: Date.now(), note, request });
   takeovers().deleteOrThrow(key);
   endWait(key);
   if (isOwed) void outsideRequest(fulfil, duties().all.get(key));
 }
 
-/** @type {(request: Record<string, string>) => Promise<void>} */
-function resume({ conversation: key, text: note, request_id: requestId }) {
+/** @type {(request: Record<string, string>) => Promise<{ answer: string }>} Says how far the answer has come. */
+async function resume({ conversation: key, text: note, request_id: requestId }) {
   const { guest } = SessionStore.read((store) => store.session(key));
   const request = hash("sha1", `${key} ${requestId}`);
-  return once(request, async () => {
-    if (duties().all.get(key)?.request === request) return;
+  const isOwed = () => duties().all.get(key)?.request === request;
+  await once(request, async () => {
+    if (isOwed()) return;
     if (isBlocked(guest) || !(await locate(key)).chat?.to) {
       throw new Refusal("unsupported", "this guest is blocked, or has no chat service");
     }
     if (takeovers().all.has(key) || duties().all.has(key) || isInTurn(key)) {
       throw new Refusal("not_now", "a person or the bot is answering this guest");
     }
+    noteUnsent(request);
     duties().putOrThrow({ id: key, atMs: Date.now(), note, request });
     void outsideRequest(fulfil, duties().all.get(key));
   });
+  return { answer: isOwed() ? "waiting" : undelivered(request) || "sent" };
 }
 
 /** @type {() => Promise<void>} */

@@ -39,21 +39,6 @@ async function awaitCopy(signal) {
 }
 
 /**
- * Returns a Slack event whose `ack` returns at once, and acknowledges after the copy. Slack
- * repeats an event whose copy takes more than 3 s.
- * @param {{ ack: () => Promise<void> }} event
- * @returns {{ ack: () => Promise<void> }}
- */
-function withAckAfterCopy(event) {
-  const ack = async () => {
-    awaitCopy()
-      .then(() => event.ack())
-      .catch((error) => console.error(`cannot acknowledge an event of Slack: ${error.message}`));
-  };
-  return { ...event, ack };
-}
-
-/**
  * Imports a module of the interface that OpenClaw offers to plugins.
  * @param {string} name
  * @returns {Promise<any>}
@@ -96,5 +81,5 @@ function withoutNodeValues(config) {
 
 module.exports = {
   ...require("./route.cjs"),
-  awaitCopy, importSdk, setTimeoutOfRunningTime, withAckAfterCopy, withoutNodeValues,
+  awaitCopy, importSdk, setTimeoutOfRunningTime, withoutNodeValues,
 };

@@ -10,13 +10,14 @@ const { importSdk } = require("./helpers.cjs");
 const { Records } = require("./records.cjs");
 const retention = require("./retention.cjs");
 const { obstacle } = require("./silence.cjs");
+const { hasStoredPath } = require("./slack.cjs");
 const { TURN_EVENTS, listUnanswered, noteEvent } = require("./unanswered.cjs");
 
 /** @typedef {import("./unanswered.cjs").Unanswered} Unanswered */
 
 const RESPONSE_TO_HOST = '{"type":"res","id":"2","ok":true,';
-// Each of these channels loses no message, if the part with its name applies, too.
-const PROMISED = ["telegram", "whatsapp"];
+// Each of these channels loses no message, if its part applies, too.
+const PART_OF = { discord: "missed", slack: "stored", telegram: "telegram", whatsapp: "whatsapp" };
 
 /** @type {Promise<unknown> | undefined} */
 let subscribed;
@@ -49,10 +50,13 @@ function addDelivery(channels, applied) {
       const own = all.filter((it) => it.channel === channel && accountOf(it, accounts) === id);
       const [oldest] = own;
       const spooledMs = Math.min(...own.map((it) => it.spooledMs ?? Infinity));
+      const isKept = channel !== "slack" || (id === "default" && hasStoredPath());
+      // The host lets only a called account rest, and Slack's plugin does not report its mode.
+      if (channel === "slack" && isKept) account.mode = "webhook";
       account.fleet = {
         ...(id === accountOf({}, accounts) && reportWaits(channel)),
         counts: BOT && id === accountOf({}, accounts) ? bookOf(channel).report(spooledMs) : undefined,
-        promised: PROMISED.includes(channel) && applied.includes(channel),
+        promised: isKept && applied.includes(PART_OF[channel]),
         unanswered: own.length,
         stalled_ms: oldest && Math.max(0, Date.now() - oldest.progressMs),
         cause: oldest?.cause,

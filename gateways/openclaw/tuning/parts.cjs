@@ -155,6 +155,11 @@ const PARTS = {
     })),
   },
 
+  // `discord.cjs` explains this part.
+  missed: {
+    edits: [{ plugin: "discord", ...wrap("function createDiscordMessageHandler", "discord") }],
+  },
+
   // Before a scheduled job, a gateway probes a provider on loopback for 2.5 s. After a failure, it
   // skips all jobs for 5 minutes, and disables those that run only once. A route can take longer
   // while the daemon restarts.
@@ -184,17 +189,18 @@ const PARTS = {
     ],
   },
 
-  // Only the receiver of socket mode has a client. In HTTP mode, the node holds the response.
+  // `signs.cjs` explains this part. OpenClaw's bundle contains the parser's library.
+  signs: { edits: [{ prefix: "ir-", ...wrap("function createMarkdownIt", "signs") }] },
+
+  // `slack.cjs` explains this part, which is for socket mode.
   slack: {
-    edits: [
-      {
-        plugin: "slack",
-        text: "receiver.init({ processEvent: acceptReceiverEvent });",
-        to: `receiver.init({ processEvent: (event) => acceptReceiverEvent(
-          receiver.client && event.body?.type === "event_callback"
-            ? ${HELPERS}.withAckAfterCopy(event) : event) });`,
-      },
-    ],
+    edits: [{
+      plugin: "slack",
+      library: "@slack/bolt",
+      module: "dist/receivers/SocketModeReceiver.js",
+      to: `$&\nexports.default.prototype.init =
+        ${own("slack")}.init(exports.default.prototype.init);`,
+    }],
   },
 
   stall: {
@@ -215,6 +221,27 @@ const PARTS = {
         prefix: "ingress-drain-",
         text: "state.stallTimer = setTimeout(",
         to: `state.stallTimer = ${HELPERS}.setTimeoutOfRunningTime(`,
+      },
+    ],
+  },
+
+  // `slack.cjs` explains this part, which is for the stored path of a bot.
+  stored: {
+    isUsed: (environment) => environment.GATEWAY_BOT,
+    edits: [
+      {
+        plugin: "slack",
+        library: "@slack/bolt",
+        module: "dist/receivers/verify-request.js",
+        to: `$&\nexports.verifySlackRequest =
+          ${own("slack")}.verifySlackRequest(exports.verifySlackRequest);`,
+      },
+      {
+        plugin: "slack",
+        library: "@slack/web-api",
+        module: "dist/WebClient.js",
+        to: `$&\nexports.WebClient.prototype.apiCall =
+          ${own("slack")}.apiCall(exports.WebClient.prototype.apiCall);`,
       },
     ],
   },

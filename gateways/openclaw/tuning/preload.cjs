@@ -146,6 +146,7 @@ try {
 }
 if (threads.isMainThread) {
   if (ENVIRONMENT.GATEWAY_BOT) require("./guests.cjs").checkParts([...APPLIED.keys()]);
+  if (isUsed("stored")) require("./slack.cjs").askForRepeats();
   if (APPLIED.has("sweep")) slowSweep();
   if (APPLIED.has("delivery")) require("./stopping.cjs").delaySigterm();
   if (APPLIED.size > 0) preloadInThreads();

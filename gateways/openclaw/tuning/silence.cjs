@@ -4,7 +4,7 @@
 // until its file is repaired or deleted, and the owner can enter it again before that.
 "use strict";
 const { setTimeout: sleep } = require("node:timers/promises");
-const { BOT, CALLS_PERSON } = require("./bot.cjs");
+const { BOT } = require("./bot.cjs");
 const { comparable, guestOf } = require("./guest-ids.cjs");
 const { Records } = require("./records.cjs");
 const { idsOf, people } = require("./whatsapp-numbers.cjs");
@@ -31,7 +31,7 @@ const { idsOf, people } = require("./whatsapp-numbers.cjs");
  */
 
 const HOLD_PAUSE_MS = 250;
-// An agent that is no longer a bot could not end its blocks and takeovers.
+// An agent that is no longer a bot could not end its blocks, takeovers and waits.
 const NONE = { all: new Map(), lackingFile: () => undefined };
 
 /** @type {() => Records<Block>} */
@@ -39,7 +39,7 @@ const blocks = () => (BOT ? Records.of("blocks") : NONE);
 /** @type {() => Records<Takeover>} */
 const takeovers = () => (BOT ? Records.of("takeovers") : NONE);
 /** @type {() => Records<Wait>} */
-const waits = () => (CALLS_PERSON ? Records.of("waits") : NONE);
+const waits = () => (BOT ? Records.of("waits") : NONE);
 
 /** @type {Set<string>} Guests who count as blocked until their erasure ends. */
 const erasing = new Set();

@@ -60,6 +60,7 @@ function rescue(agentId, sessionKey, { pendingFinalDelivery: pending }) {
 async function rescueAll() {
   if (BOT && fs.existsSync(DUE_BLOCKS)) require("./restores.cjs").blockAgain(DUE_BLOCKS);
   if (BOT && fs.existsSync(DUE_ERASURES)) await require("./restores.cjs").eraseAgain(DUE_ERASURES);
+  if (BOT) require("./uploads.cjs").sweepUploads();
   for (const database of fs.globSync("*/agent/*.sqlite", { cwd: AGENTS })) {
     const [agentId] = database.split("/");
     try {

@@ -13,7 +13,7 @@ const { Records } = require("./records.cjs");
 const { Refusal } = require("./refusal.cjs");
 const { SessionStore } = require("./session-store.cjs");
 const { isBlocked, takeovers } = require("./silence.cjs");
-const { OWNER, OWNER_KEY } = require("./transcript.cjs");
+const { OWNER, OWNER_KEY, openMessages } = require("./transcript.cjs");
 const { isInTurn, noteAborted } = require("./unanswered.cjs");
 const { noteUnsent } = require("./unsent.cjs");
 
@@ -59,9 +59,10 @@ async function endTurns(key) {
   closeSession(key, takeovers().all.has(key) ? "taken_over" : "blocked");
 }
 
-/** @type {(request: { conversation: string }) => Promise<void>} */
-async function takeOver({ conversation: key }) {
-  const { guest } = SessionStore.read((store) => store.session(key));
+/** @type {(request: { conversation: string, isAnswered?: boolean }) => Promise<void>} */
+async function takeOver({ conversation: key, isAnswered }) {
+  const session = SessionStore.read((store) => store.session(key));
+  const { guest } = session;
   if (!(await locate(key)).chat?.to) {
     throw new Refusal("refused", "the conversation has no chat to which an answer could go");
   }
@@ -73,6 +74,9 @@ async function takeOver({ conversation: key }) {
   }
   await endTurns(key);
   await storeArrivals(key);
+  // The message of an ended turn is no arrival, because the transcript has it already.
+  const [open] = SessionStore.read((store) => openMessages(store.entries(session, "DESC")));
+  if (open && !isAnswered && !isBlocked(guest)) beginWait(key, comparable(guest));
 }
 
 /** @type {() => Records<{ id: string, atMs: number }>} The requests whose texts have left. */
@@ -95,7 +99,7 @@ async function takeEcho(guest, name, text) {
   const key = SessionStore.read((store) => store.sessions())
     .find((it) => it.key.includes(":direct:") && comparable(it.guest) === comparable(guest))?.key;
   if (!key || said().all.has(id)) return;
-  await takeOver({ conversation: key });
+  await takeOver({ conversation: key, isAnswered: true });
   await appendAsOwner(key, id, text);
   endWait(key);
   takeovers().put({ ...takeovers().all.get(key), answeredMs: Date.now() });
@@ -120,8 +124,8 @@ async function answer({ op, conversation: key, text, request_id: requestId }) {
   const { target: { agentId }, chat } = await locate(key);
   noteUnsent(id);
   await appendAsOwner(key, id, text);
-  const payloads = [{ text }];
-  outbox().post(id, { accountId: "default", ...chat, payloads, session: { agentId, key } });
+  const content = { payloads: [{ text }], isTyped: op === "answer" };
+  outbox().post(id, { accountId: "default", ...chat, ...content, session: { agentId, key } });
   if (op === "answer") endWait(key);
   if (takeover) takeovers().put({ ...takeover, answeredMs: Date.now() });
   said().put({ id, atMs: Date.now() });

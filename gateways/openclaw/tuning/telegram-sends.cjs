@@ -4,6 +4,7 @@
 // assumes that the customer has the answer. And its errors for a refusal lack the status.
 "use strict";
 const { withoutDirectSends } = require("./guest-replies.cjs");
+const { revealAngles } = require("./signs.cjs");
 const { isBlocked, isSilentTo } = require("./silence.cjs");
 
 const CHATS_MAX = 10_000;
@@ -24,6 +25,7 @@ async function watch(call, method, payload, signal) {
     return response;
   }
   if (!WRITES.test(method)) return call(method, payload, signal);
+  revealAngles(payload);
   const chat = String(payload.chat_id);
   // The plugin repeats a failed send by itself, perhaps after a block or during an erasure.
   if (isBlocked(`telegram:${chat}`)) {

@@ -188,5 +188,6 @@ class Activity {
 }
 
 module.exports = {
-  Activity, OWNER, OWNER_KEY, answerToNote, cut, openMessages, shownText, textOf, toMessages,
+  Activity, OWNER, OWNER_KEY, answerToNote, authorOf, cut, openMessages, shownText, textOf,
+  toMessages,
 };

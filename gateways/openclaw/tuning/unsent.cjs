@@ -1,6 +1,6 @@
 // Knows which answers no service has accepted. A record has no text and names no guest.
 //
-// Only a success removes the record of an owner's answer, so every way to lose one leaves a mark.
+// Only a success removes the record of an owner's answer or of a note, so every loss leaves a mark.
 // An answer of the bot has no id in the transcript, so its words and its time identify it.
 "use strict";
 const { hash, randomUUID } = require("node:crypto");

@@ -74,14 +74,19 @@ class Customer:
             report("acknowledged" if isinstance(sent, nio.RoomSendResponse) else "given up", number=message["number"], ms=0)
 
 
-async def main() -> None:
+async def start_synapse() -> str:
+    """Returns the bot's token."""
     FOLDER.mkdir()
     (FOLDER / "settings.json").write_text(json.dumps(SETTINGS))
     await start_server([sys.executable, "-m", "synapse.app.homeserver", "-c", "settings.json"], FOLDER, "127.0.0.1", PORT)
     bot = nio.AsyncClient(URL, device_id="BOT", config=nio.AsyncClientConfig(encryption_enabled=False))
     await bot.register("bot", PASSWORD)
     await bot.close()
-    report("opened", channel="matrix", secret=bot.access_token)
+    return str(bot.access_token)
+
+
+async def main() -> None:
+    report("opened", channel="matrix", secret=await start_synapse())
     customers: dict[int, Customer] = {}
     async with asyncio.TaskGroup() as tasks:
         async for message in orders():
@@ -93,4 +98,5 @@ async def main() -> None:
         os._exit(0)
 
 
-asyncio.run(main())
+if __name__ == "__main__":
+    asyncio.run(main())

@@ -6,6 +6,7 @@ use fleet_control::leader::tasks::cron::zone_name;
 use fleet_core::{
     AgentSpec,
     model::{BotTools, BundleFile, ModelApi, Models, Provider, allows_model},
+    rules::{RULES_OF_GROUPS, RULES_OF_SANDBOXES},
 };
 use fleet_definition::{config_merge, directives::Directives};
 use fleet_proto::{
@@ -74,6 +75,12 @@ impl Api {
     /// Checks the bot of an agent against its runtime, and against raw keys and variables.
     pub(crate) fn check_bot(&self, spec: &AgentSpec, fleet: &FleetDefaults) -> Result<(), Status> {
         let Some(bot) = &spec.bot else { return Ok(()) };
+        if bot.has_groups() {
+            self.check_node_rules(RULES_OF_GROUPS)?;
+        }
+        if spec.has_sandbox() {
+            self.check_node_rules(RULES_OF_SANDBOXES)?;
+        }
         check_zone(&bot.time_zone).map_err(|why| bots::invalid("time_zone", why))?;
         check_model(&bot.transcription, &fleet.models, "main/gpt-transcribe")
             .map_err(|why| bots::invalid("transcription", why))?;

@@ -31,6 +31,7 @@ fn reason(obstacle: Obstacle) -> &'static str {
         Obstacle::NoVersion => "NO_VERSION",
         Obstacle::Sick => "SICK",
         Obstacle::Unfit => "UNFIT",
+        Obstacle::NoSandbox => "NO_SANDBOX",
         Obstacle::NotApart => "NOT_APART",
         Obstacle::NoRoom(Shortfall::Ports(_)) => "NO_PORTS",
         Obstacle::NoRoom(Shortfall::Memory(_) | Shortfall::RestingMemory(_)) => "NO_MEMORY",
@@ -68,6 +69,7 @@ fn why(node: Option<&Node>, spec: &AgentSpec, obstacle: Obstacle) -> String {
         Obstacle::NoLabels => format!("the node does not have {}", convert::node_labels(spec)),
         Obstacle::Sick => "the node is sick".into(),
         Obstacle::Unfit => format!("the node takes no strict agents: {}", unfit(node)),
+        Obstacle::NoSandbox => "the node cannot confine the commands of guests".into(),
         Obstacle::OldRuntime => match installed(node, spec).as_str() {
             "-" => format!("runtime {} has no version there", spec.runtime),
             found => format!("runtime {} has version {found}", spec.runtime),
@@ -130,6 +132,7 @@ fn way_out(
         ),
         Obstacle::Sick => format!("repair the fault that `fleet-cluster node get {name}` shows"),
         Obstacle::Unfit => format!("fix this: {}", unfit(node)),
+        Obstacle::NoSandbox => "run Linux 6.12 or newer there, with Landlock switched on".into(),
         Obstacle::NotApart => "move or delete the other agent of its fleet".into(),
         Obstacle::NoRoom(Shortfall::Ports(_)) => {
             let ports = spec.ports;
@@ -160,6 +163,7 @@ fn needs(spec: &AgentSpec) -> String {
     let mut all = vec![format!("runtime {} {version}", spec.runtime).trim_end().to_owned()];
     let asked = spec.wants.requests;
     all.extend(spec.wants.node_labels.iter().next().map(|_| convert::node_labels(spec)));
+    all.extend(spec.has_sandbox().then(|| "Linux 6.12 with Landlock".into()));
     all.extend((asked.memory_bytes > 0).then(|| convert::memory(asked.memory_bytes)));
     all.extend((asked.cpu_millis > 0).then(|| convert::cores(asked.cpu_millis)));
     all.push(format!("{} ports", spec.ports));

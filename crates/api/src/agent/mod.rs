@@ -24,6 +24,7 @@ mod explain;
 mod heirs;
 mod list;
 pub(crate) mod logs;
+mod losses;
 mod moves;
 mod open_ports;
 mod parse;

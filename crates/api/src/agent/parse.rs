@@ -78,10 +78,14 @@ impl Api {
     ) -> Result<ParsedAgent, Status> {
         let wanted = self.parse(request, defaults)?;
         self.check_bot(&wanted.spec, defaults)?;
+        if wanted.spec.build.is_some() {
+            self.check_node_rules(fleet_core::rules::RULES_OF_BUILDS)?;
+        }
         self.check_overlay(&defaults.config, &wanted)?;
         self.check_serving(&defaults.config, &wanted.spec, &defaults.secrets, &defaults.variables)?;
         let id = fleet.map(|fleet| AgentId { fleet: fleet.clone(), agent: wanted.name.clone() });
         self.check_sharing(id.as_ref(), &defaults.config, &wanted.spec)?;
+        self.check_losses(id.as_ref(), &defaults.config, &wanted.spec)?;
         Ok(wanted)
     }
 

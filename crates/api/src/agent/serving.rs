@@ -26,6 +26,7 @@ impl Api {
 
         self.check_stored_paths(spec, &merged)?;
         self.check_open_ports(spec)?;
+        self.check_host_names(spec)?;
         let runtime = &spec.runtime;
         let field =
             if spec.config.is_empty() { "fleet.config_json" } else { "agent.spec.config_json" };

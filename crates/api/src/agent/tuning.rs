@@ -49,8 +49,8 @@ impl Api {
             let config: Value = self.merged_config(&fleet.config, spec);
             let channels: Vec<&str> =
                 runtime.channels.iter().flat_map(|table| table.stated_in(&config)).collect();
-            for gap in tuning.gaps_in(&config, &channels) {
-                affected.entry(gap.to_owned()).or_insert_with(|| (id.clone(), 0)).1 += 1;
+            for gap in self.open_gaps(&config, spec) {
+                affected.entry(gap.lacks.clone()).or_insert_with(|| (id.clone(), 0)).1 += 1;
             }
             let mode: IdleMode = runtime.idle.mode(idle(spec.idle));
             // An agent keeps its version unless the request states another one.

@@ -81,18 +81,24 @@ fn invalid(field: &str, value: impl ToString, why: impl std::fmt::Display) -> St
 }
 
 /// Returns a target without credentials.
-fn parse(target: v1::BackupTarget) -> Result<(Location, BackupTarget), Status> {
+///
+/// Omitted fields keep the `stored` values, because a shorter retention would delete backups.
+fn parse(
+    target: v1::BackupTarget,
+    stored: Option<&BackupTarget>,
+) -> Result<(Location, BackupTarget), Status> {
     // The error lacks the value, because a location that is not valid may have a password.
     let location = target.location.parse().map_err(|why| invalid("target.location", "", why))?;
     let interval_s = match target.interval_seconds {
-        0 => INTERVAL_S_DEFAULT,
+        0 => stored.map_or(INTERVAL_S_DEFAULT, |it| it.interval_s),
         seconds if BACKUP_INTERVALS_S.contains(&seconds) => seconds,
         seconds => {
             let why = format!("{seconds} s is not between a minute and a week");
             return Err(invalid("target.interval_seconds", seconds, why));
         }
     };
-    let retention = target.retention.map_or_else(Retention::default, |it| Retention {
+    let kept: Retention = stored.map(|it| it.retention).unwrap_or_default();
+    let retention = target.retention.map_or(kept, |it| Retention {
         last: it.last,
         hourly: it.hourly,
         daily: it.daily,
@@ -169,7 +175,14 @@ impl Api {
     ) -> Result<SetBackupTargetResponse, Status> {
         let root = &self.secrets.agent_token_key;
         resource::parse_request_id(&request.request_id)?;
-        let (location, target) = parse(request.target.clone().unwrap_or_default())?;
+        let stated: v1::BackupTarget = request.target.clone().unwrap_or_default();
+        // A cluster that has only declined backups stores a target without a location.
+        let (location, target) = self
+            .read(|state| {
+                let stored = state.backups().map(|it| &it.target);
+                parse(stated, stored.filter(|it| !it.location.is_empty()))
+            })
+            .await??;
         let given = request.credentials.clone().unwrap_or_default();
         let hidden = hide_credentials(root, &given);
         let request = SetBackupTargetRequest { credentials: Some(hidden), ..request };
@@ -205,8 +218,11 @@ impl Api {
         let target = Some(BackupTarget { salt, sealed, ..target });
         let operation = Operation::SetBackupTarget(SetBackupTarget { target });
         let is_new = !self.is_done(&request.request_id, &request).await?;
-        let warnings =
-            if is_new { self.check_target(&repository, is_present).await? } else { Vec::new() };
+        let warnings = if is_new {
+            self.check_target(&repository, is_present, request.allow_own_disk).await?
+        } else {
+            Vec::new()
+        };
         let ticket = ticket(self.change(&request.request_id, &request, operation).await?);
         Ok(SetBackupTargetResponse { ticket, password, warnings })
     }

@@ -25,6 +25,9 @@ const CREATED_BUCKET: &str = "the bucket did not exist, so the cluster has creat
 const KEEPS_VERSIONS: &str = "the bucket keeps old versions, so purged HOMEs stay there, and \
     deleting backups frees no room: give the bucket a lifecycle rule that expires noncurrent \
     versions";
+const ON_OWN_DISK: &str = "the folder lies on the node's own disk, so the backups would be lost \
+    together with the node: mount the folder, choose another location, or accept that with \
+    --allow-own-disk (`allow_own_disk`)";
 
 /// Returns the name of a voter with the result of its trial.
 async fn ask(
@@ -56,13 +59,18 @@ impl Api {
         &self,
         repository: &Repository,
         is_present: bool,
+        allows_own_disk: bool,
     ) -> Result<Vec<String>, Status> {
         let nodes = self.raft.read(|state| UpNode::voters(&self.identity, state));
         let leader = nodes.iter().find(|node| node.id == self.raft.id());
         let leader = leader.map_or_else(|| self.raft.id().to_string(), |node| node.name.clone());
         let own = repository.clone();
-        let opened = in_background(|cancelled| {
+        let opened = in_background(move |cancelled| {
             let restic = Restic::new(own, cancelled)?;
+            // A repository in an empty mount point would later pass for the real one.
+            if restic.is_on_own_disk() && !allows_own_disk {
+                return Err(ResticError::Invalid(ON_OWN_DISK.to_owned()));
+            }
             let is_new_bucket = restic.lacks_bucket();
             Ok((open_or_create(&restic)?, restic.keeps_versions(), is_new_bucket))
         });
@@ -91,11 +99,8 @@ impl Api {
                 }
                 warnings.push(why);
             }
-            if answer.is_on_own_disk {
-                warnings.push(format!(
-                    "the folder lies on a disk of node {name}, so the backups are lost with that \
-                     machine; is the folder mounted?"
-                ));
+            if answer.is_on_own_disk && !allows_own_disk {
+                return Err(target_failed(format!("on node {name}, {ON_OWN_DISK}")));
             }
         }
         Ok(warnings)

@@ -240,6 +240,7 @@ impl Api {
         others.try_for_each(|(id, spec)| {
             self.check_bot(spec, fleet)?;
             self.check_sharing(Some(id), &op.config, spec)?;
+            self.check_losses(Some(id), &op.config, spec)?;
             self.check_serving(&op.config, spec, &op.secrets, &fleet.variables)
         })
     }

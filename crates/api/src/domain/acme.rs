@@ -1,4 +1,4 @@
-//! Orders the certificate of the domain by ACME (RFC 8555).
+//! Orders the certificates of the domain and of host names by ACME (RFC 8555), one at a time.
 //!
 //! The challenge is TLS-ALPN-01 (RFC 8737), so that no port but that of HTTPS must be open. The
 //! node that the authority reaches asks the leader for the answer.
@@ -7,9 +7,10 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use fleet_control::leader::driver::{Next, Rhythm, Topic, whenever_leading};
-use fleet_core::model::SitePart;
+use fleet_core::{Operation, State, model::SitePart};
 use fleet_proto::storage::SiteCertificate;
 use fleet_runtime::clock;
+use fleet_types::Timestamp;
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeType, Identifier, Key, NewOrder, Order, OrderStatus,
     RetryPolicy,
@@ -19,10 +20,10 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use super::{fetch::Fetcher, schedule::Certification};
+use super::{fetch::Fetcher, host_names::part_of, schedule::Certification};
 use crate::Api;
 
-const RHYTHM: Rhythm = Rhythm::new("certificate of the domain", &[Topic::Site]);
+const RHYTHM: Rhythm = Rhythm::new("certificate of the domain", &[Topic::Site, Topic::Agents]);
 /// Longest time for a whole order.
 const ORDER_MAX: Duration = Duration::from_secs(180);
 /// Time that the voters get to open their listeners for a new domain.
@@ -98,7 +99,7 @@ async fn attempt(api: &Api, known: &Certification) -> SiteCertificate {
     stored.ordered_ms = clock::cluster_now().0;
     stored.ordered_for = known.revision;
     let Err(error) = result.context("the order took over 3 minutes").flatten() else {
-        tracing::info!(name = known.name(), "the domain has a new certificate");
+        tracing::info!(name = known.name(), "a name has a new certificate");
         return SiteCertificate { failures: 0, failure: String::new(), ..stored };
     };
     let mut failure = format!("{error:#}");
@@ -107,27 +108,51 @@ async fn attempt(api: &Api, known: &Certification) -> SiteCertificate {
     SiteCertificate { failures: known.failures().saturating_add(1), failure, ..stored }
 }
 
-/// Does what is due. `unstored` keeps a result until the log has it, because orders are limited.
-async fn pass(api: &Api, unstored: &mut Option<SiteCertificate>) -> Result<Next, Status> {
-    let Some(known) = api.read_to_commit(|state| api.certification(state)).await? else {
-        let has = |part| api.raft.read(|state| state.site(part).is_some());
-        *unstored = None;
-        if has(SitePart::Certificate) && !has(SitePart::Domain) {
-            api.proposer.submit(api.set_part(SitePart::Certificate, unstored.as_ref())).await?;
-        }
-        return Ok(Next::Change);
-    };
-    if unstored.is_none() {
-        match known
-            .next_order_ms(clock::cluster_now().0)
-            .map(|it| it.saturating_sub(clock::cluster_now().0))
-        {
-            Some(0) => *unstored = Some(attempt(api, &known).await),
-            Some(ms @ ..PAUSE_MS_MAX) => return Ok(Next::Deadline(Duration::from_millis(ms))),
-            _ => return Ok(Next::Change),
-        }
+/// The next task of the leader.
+enum Due {
+    Order(SitePart, Box<Certification>),
+    Deletion(SitePart),
+    Nothing(Next),
+}
+
+fn due(api: &Api, state: &State) -> Due {
+    let now: Timestamp = clock::cluster_now();
+    if let Some(part) = api.unused_certificate(state, now) {
+        return Due::Deletion(part);
     }
-    api.proposer.submit(api.set_part(SitePart::Certificate, unstored.as_ref())).await?;
+    let Some(domain) = api.certification(state) else { return Due::Nothing(Next::Change) };
+    // The domain goes first, whatever the names of fleets need. Its order also makes the account.
+    if domain.is_due(now.0) {
+        return Due::Order(SitePart::Certificate, domain.into());
+    }
+    let names = state.host_names().keys().map(|name| api.certification_of(state, &domain, name));
+    let times = names.chain([domain.clone()]).filter_map(|it| Some((it.next_order_ms(now.0)?, it)));
+    match times.min_by_key(|(ms, _)| *ms).map(|(ms, it)| (ms.saturating_sub(now.0), it)) {
+        Some((0, mut known)) => {
+            known.certificate.account_key = domain.certificate.account_key;
+            Due::Order(part_of(known.name()), known.into())
+        }
+        Some((ms @ ..PAUSE_MS_MAX, _)) => Due::Nothing(Next::Deadline(Duration::from_millis(ms))),
+        _ => Due::Nothing(Next::Change),
+    }
+}
+
+/// Does what is due. `unstored` keeps a result until the log has it, because orders are limited.
+async fn pass(api: &Api, unstored: &mut Option<Operation>) -> Result<Next, Status> {
+    let result: Operation = if let Some(result) = unstored.take() {
+        result
+    } else {
+        // Each change of an agent causes a pass, and few of them need a word with the quorum.
+        if let Due::Nothing(next) = api.raft.read(|state| due(api, state)) {
+            return Ok(next);
+        }
+        match api.read_to_commit(|state| due(api, state)).await? {
+            Due::Order(part, known) => api.set_part(part, Some(&attempt(api, &known).await)),
+            Due::Deletion(part) => api.set_part(part, None::<&SiteCertificate>),
+            Due::Nothing(next) => return Ok(next),
+        }
+    };
+    api.proposer.submit(unstored.insert(result).clone()).await?;
     *unstored = None;
     Ok(Next::Change)
 }

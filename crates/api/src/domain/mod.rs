@@ -5,6 +5,7 @@
 //!
 //! - `parse.rs` checks the settings.
 //! - `schedule.rs` decides when a certificate is due, and `acme.rs` orders it.
+//! - `host_names.rs` gives the host names of agents the same treatment.
 //! - `own_certificates.rs` checks the nodes if they bring the certificate.
 //! - `oidc.rs` asks the provider who a person is, and `people.rs` finds the person's grant.
 //! - `nodes.rs` answers the nodes that serve the domain.
@@ -12,6 +13,7 @@
 
 mod acme;
 mod fetch;
+mod host_names;
 mod nodes;
 mod oidc;
 mod own_certificates;
@@ -56,6 +58,12 @@ fn show_provider(provider: SiteProvider) -> LoginProvider {
     LoginProvider { issuer, client_id, scopes, groups_claim, session_ttl, ca }
 }
 
+/// Returns why a name lacks a certificate or its renewal; empty if nothing has failed.
+fn failure(state: &State, known: &Certification, certified: &Certified) -> String {
+    let of_order = (known.failures() > 0).then(|| known.certificate.failure.clone());
+    of_order.or_else(|| own_certificates::failure(state, known, certified)).unwrap_or_default()
+}
+
 impl Api {
     fn open_part<T: Message + Default>(
         &self,
@@ -82,8 +90,9 @@ impl Api {
     pub(crate) fn show_domain(&self, state: &State, certified: &Certified) -> GetDomainResponse {
         let provider = self.open_part(state, SitePart::Provider);
         let login_provider = provider.map(|(it, _)| show_provider(it));
+        let host_names = self.show_host_names(state, certified);
         let Some(known) = self.certification(state) else {
-            return GetDomainResponse { login_provider, ..Default::default() };
+            return GetDomainResponse { login_provider, host_names, ..Default::default() };
         };
         let SiteDomain { host, acme_directory, acme_ca, workers, without_management, .. } =
             known.domain.clone();
@@ -91,15 +100,14 @@ impl Api {
         let workers = workers.into_iter().filter_map(name).collect();
         let next = known.next_order_ms(clock::cluster_now().0).map(Timestamp);
         let ordering = next.is_some_and(|it| it <= clock::cluster_now());
-        let of_order = (known.failures() > 0).then(|| known.certificate.failure.clone());
-        let failure = of_order.or_else(|| own_certificates::failure(state, &known, certified));
         GetDomainResponse {
             domain: Some(Domain { host, acme_directory, acme_ca, workers, without_management }),
             expire_time: known.issued().map(|it| timestamp(Timestamp(it.ends_ms))),
             next_order_time: next.filter(|_| !ordering).map(timestamp),
             ordering,
-            failure: failure.unwrap_or_default(),
+            failure: failure(state, &known, certified),
             login_provider,
+            host_names,
         }
     }
 }

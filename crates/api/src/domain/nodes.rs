@@ -17,11 +17,11 @@ use fleet_proto::{
     host::{
         BeginLoginRequest, BeginLoginResponse, EndLoginRequest, EndLoginResponse,
         FinishLoginRequest, FinishLoginResponse, GetChallengeRequest, GetChallengeResponse,
-        GetSiteRequest, GetSiteResponse, site_service_server::SiteService,
+        GetSiteRequest, GetSiteResponse, ServedName, site_service_server::SiteService,
     },
 };
 use fleet_runtime::clock;
-use fleet_types::{NodeId, Principal, Timestamp};
+use fleet_types::{AgentId, NodeId, Principal, Timestamp};
 use sha2::{Digest, Sha256};
 use tonic::{Code, Request, Response, Status};
 
@@ -42,12 +42,25 @@ impl Api {
             let Some(known) = self.certification(state) else { return GetSiteResponse::default() };
             let host = known.domain.host.clone();
             let is_voter = state.nodes().get(&node).is_some_and(|it| it.role == Role::Voter);
-            if !is_voter && !known.domain.workers.contains(&node.0) {
-                return GetSiteResponse { host, ..Default::default() };
+            let may_serve: bool = is_voter || known.domain.workers.contains(&node.0);
+            // Every node learns the names, so that none lets another agent answer in their origin.
+            let served = |(name, agent): (&String, &AgentId)| {
+                let own = may_serve.then(|| self.certification_of(state, &known, name));
+                let pem = own.and_then(|it| Some(it.issued()?.pem.clone()));
+                ServedName {
+                    name: name.clone(),
+                    agent: agent.to_string(),
+                    certificate_pem: pem.unwrap_or_default(),
+                }
+            };
+            let host_names: Vec<ServedName> = state.host_names().iter().map(served).collect();
+            if !may_serve {
+                return GetSiteResponse { host, host_names, ..Default::default() };
             }
             GetSiteResponse {
                 host,
-                may_serve: true,
+                host_names,
+                may_serve,
                 without_management: known.domain.without_management,
                 uses_acme: known.uses_acme(),
                 certificate_pem: known.issued().map(|it| it.pem.clone()).unwrap_or_default(),

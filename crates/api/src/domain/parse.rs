@@ -7,6 +7,7 @@ use fleet_proto::{
     storage::{SiteDomain, SiteProvider},
     v1::{Domain, LoginProvider, SetDomainRequest, SetLoginProviderRequest},
 };
+use fleet_types::host_name::is_dns_name;
 use http::Uri;
 use tonic::Status;
 
@@ -32,16 +33,7 @@ fn normal_host(text: &str) -> Option<String> {
     let (name, port) = text.split_once(':').unwrap_or((text, "443"));
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
     let port: u16 = port.parse().ok().filter(|port| *port > 0)?;
-    let is_label = |it: &str| {
-        let has_letters = it.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-');
-        has_letters && (1..=63).contains(&it.len()) && it.trim_matches('-') == it
-    };
-    // Browsers take a name that ends in a number for an IPv4 address, in hexadecimal too.
-    let last = name.rsplit('.').next()?;
-    let (digits, radix) = last.strip_prefix("0x").map_or((last, 10), |digits| (digits, 16));
-    let is_address = digits.chars().all(|it| it.is_digit(radix));
-    let is_name = name.len() <= 253 && name.split('.').all(is_label) && !is_address;
-    is_name.then(|| if port == 443 { name } else { format!("{name}:{port}") })
+    is_dns_name(&name).then(|| if port == 443 { name } else { format!("{name}:{port}") })
 }
 
 fn check_url(field: &str, url: &str) -> Result<(), Status> {
@@ -79,6 +71,10 @@ pub(super) fn domain(
     };
     let advice = "write a DNS name in ASCII and perhaps a port, like bots.example.com";
     let host = normal_host(&host).ok_or_else(|| invalid("domain.host", &host, advice))?;
+    if let Some(agent) = host.split(':').next().and_then(|name| state.host_names().get(name)) {
+        let advice = format!("it is a host name of agent {agent}, so choose another name");
+        return Err(invalid("domain.host", &host, &advice));
+    }
     if uses_acme || !acme_ca.is_empty() {
         check_url("domain.acme_directory", &acme_directory)?;
     }

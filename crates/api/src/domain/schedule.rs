@@ -15,7 +15,7 @@ use fleet_proto::storage::{SiteCertificate, SiteDomain};
 
 const PAUSE_MAX_MS: u64 = 24 * 3_600_000;
 
-/// The domain with its certificate.
+/// The domain, or the host name of an agent, with its certificate.
 #[derive(Clone)]
 pub(super) struct Certification {
     pub(super) domain: SiteDomain,
@@ -42,6 +42,10 @@ impl Certification {
     /// Returns the number of failed orders in a row with the present settings.
     pub(super) fn failures(&self) -> u32 {
         if self.certificate.ordered_for == self.revision { self.certificate.failures } else { 0 }
+    }
+
+    pub(super) fn is_due(&self, now_ms: u64) -> bool {
+        self.next_order_ms(now_ms).is_some_and(|it| it <= now_ms)
     }
 
     /// Returns the time of the next order; none if the nodes have their own certificates.

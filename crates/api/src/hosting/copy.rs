@@ -98,6 +98,7 @@ impl Copier<'_> {
         let needs_id = bot.audience() != Audience::Everyone;
         for (name, channel) in &mut bot.channels {
             channel.invited.clear();
+            channel.groups.clear();
             channel.me = self.request.owner_ids.get(name).cloned().into_iter().collect();
             if needs_id && channel.me.is_empty() {
                 let why = format!(

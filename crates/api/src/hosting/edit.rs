@@ -13,7 +13,8 @@ use fleet_control::{
 };
 use fleet_core::{
     Agent, ChangeState, Operation, Rejection, Request as Idempotency, SetSecret, State,
-    commands::EditBot, model::Bot,
+    commands::EditBot,
+    model::{Audience, Bot, BotChannel},
 };
 use fleet_proto::{
     convert::{api as convert, bots, hosting::OwnerKey},
@@ -28,7 +29,7 @@ use fleet_types::{
 use prost::Message;
 use tonic::Status;
 
-use super::form::{Found, credentials, find};
+use super::form::{Found, credentials, excludes_visitors, find};
 use crate::{Api, audit};
 
 /// New values of secrets, in plain text.
@@ -43,6 +44,10 @@ fn invalid(field: &str, why: impl std::fmt::Display) -> Status {
 fn edited(present: &Bot, request: &EditBotRequest) -> Result<Bot, Status> {
     let mut bot = bots::bot(present);
     bot.persona = request.persona.clone().unwrap_or(bot.persona);
+    // The bot would take the name of its runtime.
+    if bot.persona.trim().is_empty() && bot.persona != present.persona {
+        return Err(invalid("persona", "is empty: write who the bot is"));
+    }
     bot.apology = request.apology.clone().unwrap_or(bot.apology);
     if request.audience != 0 {
         bot.audience = request.audience;
@@ -59,6 +64,21 @@ fn edited(present: &Bot, request: &EditBotRequest) -> Result<Bot, Status> {
         channel.invited.extend_from_slice(&edit.invite);
     }
     bots::parse(bot)
+}
+
+/// Refuses an audience that cannot work. The checks of a definition speak of a manifest's keys.
+fn check_audience(edited: &Bot) -> Result<(), Status> {
+    if excludes_visitors(edited, edited.audience) {
+        return Err(invalid("audience", "must be everyone, because the web chat knows no names"));
+    }
+    let is_empty = |it: &BotChannel| it.me.len() + it.invited.len() + it.groups.len() == 0;
+    match edited.channels.iter().find(|(_, it)| is_empty(it)) {
+        Some((name, _)) if edited.audience == Audience::Invited => Err(invalid(
+            "audience",
+            format!("has nobody in {name}: invite a guest there, or let everyone get answers"),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Reads a credential. A pasted token often has white space around it, and never inside.
@@ -135,6 +155,7 @@ fn parse(state: &State, id: &AgentId, request: &EditBotRequest) -> Result<Option
         return Err(from_rejection(&Rejection::DefinitionChanged(id.clone())));
     }
     let bot = edited(present, request)?;
+    check_audience(&bot)?;
     let values = parse_credentials(&bot, request)?;
     // The same values are worth a second trial after a failure.
     let has_failed = latest.is_some_and(|it| it.state == ChangeState::Stopped);

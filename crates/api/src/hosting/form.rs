@@ -33,6 +33,11 @@ pub(super) fn lacks_budget(state: &State, agent: &Agent, audience: Audience) -> 
         && state.fleets().get(&agent.id.fleet).is_some_and(is_unlimited)
 }
 
+/// Returns whether an audience needs to know its people, which the web chat cannot.
+pub(super) fn excludes_visitors(bot: &Bot, audience: Audience) -> bool {
+    audience != Audience::Everyone && bot.channels.iter().any(|(name, _)| name == "web")
+}
+
 /// Returns a bot, and refuses any other agent.
 pub(super) fn find<'a>(state: &'a State, id: &AgentId) -> Result<Found<'a>, Status> {
     let unknown = || from_rejection(&Rejection::AgentUnknown(id.clone()));
@@ -103,7 +108,7 @@ fn show(state: &State, id: &AgentId) -> Result<v1::BotForm, Status> {
         audiences: bot
             .audiences_for_owner()
             .iter()
-            .filter(|it| !lacks_budget(state, agent, **it))
+            .filter(|it| !lacks_budget(state, agent, **it) && !excludes_visitors(bot, **it))
             .map(|it| bots::show_audience(*it).into())
             .collect(),
         channels: bot.channels.iter().map(|(name, it)| (name.clone(), channel_form(it))).collect(),

@@ -67,6 +67,7 @@ fn phrase(obstacle: Obstacle) -> &'static str {
         Obstacle::NoVersion => "without the version of its runtime that it runs",
         Obstacle::Sick => "sick",
         Obstacle::Unfit => "unfit for strict agents",
+        Obstacle::NoSandbox => "unable to confine its sandbox",
         Obstacle::NotApart => "with another agent of its fleet, which must not share its node",
         Obstacle::NoRoom(Shortfall::Memory(_) | Shortfall::RestingMemory(_)) => {
             "without enough memory"

@@ -70,7 +70,7 @@ impl Api {
         })
     }
 
-    pub(super) fn check_shutdown(
+    pub(crate) fn check_shutdown(
         &self,
         state: &State,
         node: NodeId,

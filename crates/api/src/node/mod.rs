@@ -5,10 +5,11 @@
 //! - `liveness`: judges which nodes are alive.
 //! - `hold`: gives a node a longer lease.
 //! - `confirm_dead`: fences a node that has no power.
-//! - `loss`: predicts the loss of a node.
+//! - `loss`: predicts the loss of a node, and `last_loss` lists what a loss has moved.
 
 mod confirm_dead;
 mod hold;
+mod last_loss;
 mod liveness;
 mod loss;
 mod may_stop;
@@ -25,12 +26,13 @@ use fleet_proto::{
     resource,
     v1::{
         ConfirmNodeDeadRequest, ConfirmNodeDeadResponse, CordonNodeRequest, CordonNodeResponse,
-        DemoteNodeRequest, DemoteNodeResponse, DrainNodeRequest, DrainNodeResponse, GetNodeRequest,
-        GetNodeResponse, HoldNodeRequest, HoldNodeResponse, ListNodePortsRequest,
-        ListNodePortsResponse, ListNodesRequest, ListNodesResponse, Node, PlanNodeLossRequest,
-        PlanNodeLossResponse, PromoteNodeRequest, PromoteNodeResponse, ReleaseNodeRequest,
-        ReleaseNodeResponse, RemoveNodeRequest, RemoveNodeResponse, UncordonNodeRequest,
-        UncordonNodeResponse, node_service_server::NodeService,
+        DemoteNodeRequest, DemoteNodeResponse, DrainNodeRequest, DrainNodeResponse,
+        GetLastLossRequest, GetLastLossResponse, GetNodeRequest, GetNodeResponse, HoldNodeRequest,
+        HoldNodeResponse, ListNodePortsRequest, ListNodePortsResponse, ListNodesRequest,
+        ListNodesResponse, Node, PlanNodeLossRequest, PlanNodeLossResponse, PromoteNodeRequest,
+        PromoteNodeResponse, ReleaseNodeRequest, ReleaseNodeResponse, RemoveNodeRequest,
+        RemoveNodeResponse, UncordonNodeRequest, UncordonNodeResponse,
+        node_service_server::NodeService,
     },
 };
 use fleet_runtime::clock;
@@ -267,6 +269,19 @@ impl NodeService for Api {
     ) -> Result<Response<PlanNodeLossResponse>, Status> {
         let node = self.node_id("name", &request.into_inner().name).await?;
         Ok(Response::new(self.plan_loss(node).await))
+    }
+
+    async fn get_last_loss(
+        &self,
+        request: Request<GetLastLossRequest>,
+    ) -> Result<Response<GetLastLossResponse>, Status> {
+        let request: GetLastLossRequest = request.into_inner();
+        let node: NodeId = self.node_id("name", &request.name).await?;
+        let mut loss = self.raft.read(|state| self.last_loss(state, node));
+        if let Some(loss) = loss.as_mut().filter(|_| request.only_counts) {
+            loss.agents.clear();
+        }
+        Ok(Response::new(GetLastLossResponse { loss }))
     }
 
     async fn hold_node(

@@ -4,6 +4,7 @@
 //! definitions. `schemas.rs` fetches the schemas from the nodes. `references.rs` finds
 //! references to variables that nothing fills, and `routes.rs` routes without a fit server.
 
+mod builds;
 mod references;
 pub(crate) mod routes;
 mod sandbox;
@@ -13,7 +14,7 @@ mod sockets;
 use std::collections::{BTreeMap, btree_map::Entry};
 
 use fleet_core::{
-    AgentSpec, ChangeFleet, Lifecycle, State,
+    AgentSpec, ChangeFleet, Desired, HomeMode, Lifecycle, State,
     model::{Bundle, BundleFile},
 };
 use fleet_definition::{bots::skills, config_merge, directives};
@@ -90,6 +91,23 @@ impl Review {
         }
     }
 
+    /// Refuses to give up the copies of a running agent, whose next move would then lose its files.
+    fn refuse_lost_copies(&mut self, state: &State, agents: &[Stated<'_>]) {
+        let is_local = |spec: &AgentSpec| spec.wants.home.mode() == HomeMode::Local;
+        for Stated { id, .. } in agents.iter().filter(|it| is_local(it.spec)) {
+            if let Some(agent) = state.agent(id)
+                && agent.desired == Desired::Running
+                && !is_local(agent.wanted())
+            {
+                let why = "with a local HOME, the agent would start without its files after the \
+                           next failover or drain. Choose `loose` if only its answers must not \
+                           wait for a copy. To give the files up, stop the agent first";
+                let refusal = invalid_field("HOME_MODE_INVALID", "agent.spec.home", "local", why);
+                self.refusals.push((id.clone(), refusal));
+            }
+        }
+    }
+
     /// Refuses a second bot with the token of another, because each would get some of the messages.
     fn refuse_shared_tokens(&mut self, agents: &[Stated<'_>]) {
         let mut users = BTreeMap::new();
@@ -139,6 +157,7 @@ impl Api {
     /// Reviews agents that have the same definition, as those of a `count` do.
     async fn review_alike(&self, alike: &[Stated<'_>], review: &mut Review) {
         let agent @ Stated { id, spec, fleet, .. } = &alike[0];
+        review.refusals.extend(self.refusal_of_build(agent).map(|it| (id.clone(), it)));
         let Some(runtime) = self.runtimes.get(&spec.runtime) else { return };
         if let Some(bot) = spec.bot.as_deref().map(fleet_proto::convert::bots::bot) {
             // Releases have accepted such skills, so they get only a warning.
@@ -210,7 +229,10 @@ impl Api {
     pub(crate) async fn review(&self, agents: Vec<Stated<'_>>) -> Review {
         let mut review = Review::default();
         review.refuse_shared_tokens(&agents);
-        self.raft.read(|state| review.warn_of_ended_links(state, &agents));
+        self.raft.read(|state| {
+            review.warn_of_ended_links(state, &agents);
+            review.refuse_lost_copies(state, &agents);
+        });
         let groups: Vec<&[Stated<'_>]> =
             agents.chunk_by(|a, b| a.id.fleet == b.id.fleet && a.spec == b.spec).collect();
         for alike in groups {

@@ -19,7 +19,9 @@ use fleet_proto::v1::Problem;
 use fleet_types::{AgentId, FleetName, SecretName};
 use tokio::task::yield_now;
 
-use super::{absences::Absences, memory_problems::RestWishes, overview::Facts, problems};
+use super::{
+    absences::Absences, memory_problems::RestWishes, overview::Facts, problems, returns::Returns,
+};
 use crate::{Api, home_waits::HomeWait};
 
 /// Agents in a page. Reading a page takes less than a millisecond.
@@ -39,6 +41,7 @@ pub(crate) struct AgentCounts {
     /// Secrets without a value that running agents are to get.
     missing_secrets: BTreeSet<(FleetName, SecretName)>,
     absences: Arc<Absences>,
+    returns: Arc<Returns>,
     leases: Arc<Leases>,
     meters: Arc<Meters>,
     copies: Arc<Copies>,
@@ -69,6 +72,7 @@ impl AgentCounts {
                 None => drop(self.by_state.insert(name.to_owned(), 1)),
             }
             let condition = observed.condition(state, agent, &self.leases, &self.meters);
+            self.returns.note(&self.leases, agent, &condition);
             self.absences.follow_queue(observed, agent, &condition);
             let absence = self.absences.note(&self.leases, agent, &condition);
             let mut found = problems::of_agent(state, observed, agent, &condition, absence);
@@ -134,6 +138,7 @@ impl Api {
     async fn count(&self, empty: AgentCounts, caller: Caller) -> AgentCounts {
         let empty: AgentCounts = AgentCounts {
             absences: self.board.absences.clone(),
+            returns: self.board.returns.clone(),
             leases: self.leases.clone(),
             meters: self.meters.clone(),
             copies: self.copies.clone(),

@@ -21,11 +21,11 @@ use fleet_types::NodeId;
 const OUTAGES: [&str; 6] =
     ["NODE_MOVED", "NODE_SICK", "NODE_UNREACHABLE", "NODE_REFUSED", "NODE_FENCED", "VOTER_STALLED"];
 
-fn node_of<'a>(state: &'a State, problem: &Problem) -> Option<&'a Node> {
+pub(super) fn node_of<'a>(state: &'a State, problem: &Problem) -> Option<&'a Node> {
     state.nodes().get(&NodeId(problem.subject.strip_prefix("nodes/")?.parse().ok()?))
 }
 
-fn agent_of<'a>(state: &'a State, problem: &Problem) -> Option<&'a Agent> {
+pub(super) fn agent_of<'a>(state: &'a State, problem: &Problem) -> Option<&'a Agent> {
     let subject = Some(problem.subject.as_str()).filter(|it| it.contains("/agents/"))?;
     state.agent(&resource::parse_agent("subject", subject).ok()?)
 }

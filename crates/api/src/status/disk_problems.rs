@@ -59,15 +59,18 @@ pub(crate) fn of_homes(copies: &Copies, caller: &Caller) -> Vec<Problem> {
     copies.too_large().into_iter().filter(|(id, _)| caller.sees(&id.fleet)).map(of_agent).collect()
 }
 
-/// Describes the HOMEs that no keeper could copy, or only slowly.
+/// Describes the HOMEs that no keeper could copy, or only slowly, and the builds that keepers lack.
 pub(crate) fn of_large_homes(lagging: &Lagging, caller: &Caller) -> Vec<Problem> {
     let uncopyable: &str = "no other keeper would help; unless the HOME is loose, answers wait \
                             until it has a copy";
     let slow: &str = "a changed file is read whole, so keep busy files small; or move the data \
                       to a server outside that has the database's own replication";
+    let unbuilt: &str = "give that node the tools and the network that the build needs; until \
+                         then, a failover waits for the build";
     let kinds = [
         ("HOME_NOT_COPYABLE", &lagging.uncopyable, "gets no current copy", uncopyable),
         ("HOME_SLOW", &lagging.slow, "answers slowly", slow),
+        ("BUILD_UNKEPT", &lagging.unbuilt, "has no build on its keeper", unbuilt),
     ];
     let mut problems: Vec<Problem> = Vec::new();
     for (reason, agents, effect, action) in kinds {

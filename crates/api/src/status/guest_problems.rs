@@ -134,7 +134,9 @@ pub(crate) fn of_models(state: &State, meters: &Meters, caller: &Caller) -> Vec<
 pub(crate) fn of_results(state: &State, caller: &Caller) -> Vec<Problem> {
     let now = fleet_runtime::clock::cluster_now();
     let mut latest = BTreeMap::new();
-    for task in state.undelivered_tasks().filter(|it| caller.sees(&it.agent.fleet)) {
+    // A call whose guest has missed the outcome for good has a problem of its own.
+    let undelivered = state.undelivered_tasks().filter(|it| !it.is_call() || it.is_untold());
+    for task in undelivered.filter(|it| caller.sees(&it.agent.fleet)) {
         let age_ms = now.0.saturating_sub(task.ended.0);
         if age_ms < UNDELIVERED_MS.end && (age_ms >= UNDELIVERED_MS.start || !task.is_untold()) {
             latest.insert(&task.agent.fleet, task);
@@ -158,12 +160,15 @@ impl Api {
         let mut heard_fleets = BTreeMap::new();
         for agent in state.agents().values() {
             let id = &agent.id;
-            let Some(bot) =
-                agent.spec.bot.as_ref().filter(|it| it.needs_owner() && caller.sees(&id.fleet))
-            else {
+            let Some(bot) = agent.spec.bot.as_ref().filter(|_| caller.sees(&id.fleet)) else {
                 continue;
             };
-            if let Some((count, _)) = waits_of(self, agent) {
+            // In a takeover, the guest of any bot can wait.
+            let waits = waits_of(self, agent);
+            if waits.is_none() && !bot.needs_owner() {
+                continue;
+            }
+            if let Some((count, _)) = waits {
                 let message = format!("guests who wait for a person at {id}: {count}");
                 let action = format!("`fleet-cluster conversation list {id}` shows them first");
                 problems
@@ -185,11 +190,12 @@ impl Api {
                     report.channels.iter().filter(|it| OWNER_CHANNELS.contains(&it.name.as_str()));
                 own.any(|it| it.delivery.as_ref().is_some_and(|it| it.refused > 0))
             }) == Some(true)
-                && waits_of(self, agent).is_some();
+                && waits.is_some();
             if (!has_chat || may_have_missed)
                 && !*heard_fleets.entry(&id.fleet).or_insert_with(has_notifier)
             {
-                let deed = if bot.call_person { "calls a person" } else { "needs an approval" };
+                let calls = bot.call_person || waits.is_some();
+                let deed = if calls { "calls a person" } else { "needs an approval" };
                 let (message, action) = if has_chat {
                     (
                         format!(

@@ -4,6 +4,7 @@
 //!
 //! - `sick_nodes.rs` describes the conditions of nodes.
 //! - `absent_nodes.rs` describes the nodes that are fenced or have moved.
+//! - `maintenance.rs` follows a drain to its end, and advises to open closed nodes.
 //! - `clock_problems.rs` names wrong clocks.
 //! - `voter_problems.rs` and `differing_voters.rs` find the problems of consensus.
 //! - `memory_problems.rs` finds the problems about memory and swap.
@@ -14,6 +15,7 @@
 //! - `runtime_problems.rs` compares the runtime definitions of the nodes.
 //! - `shared_bots.rs` finds agents whose guests are not kept apart.
 //! - `absences.rs` finds the agents that have not served for long.
+//! - `returns.rs` remembers when agents served again after a loss.
 //! - `causes.rs` links problems to their causes.
 //! - `listing.rs` limits the problems in an answer.
 //! - `remedies.rs` says what to do about the things that a node lacks.
@@ -26,17 +28,20 @@ pub(crate) mod agent_counts;
 mod budget_problems;
 pub(crate) mod causes;
 pub(crate) mod clock_problems;
+mod crashes;
 pub(crate) mod differing_voters;
 pub(crate) mod disk_problems;
 pub(crate) mod domain_problems;
 pub(crate) mod guest_problems;
 pub(crate) mod held_fleets;
 pub(crate) mod listing;
+pub(crate) mod maintenance;
 pub(crate) mod memory_problems;
 pub(crate) mod notifier;
 pub(crate) mod overview;
 pub(crate) mod problems;
 pub(crate) mod remedies;
+pub(crate) mod returns;
 pub(crate) mod route_problems;
 pub(crate) mod runtime_problems;
 pub(crate) mod shared_bots;

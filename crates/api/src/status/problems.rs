@@ -23,6 +23,7 @@ use fleet_proto::{
     resource,
     v1::Problem,
 };
+use fleet_text::words::number_of;
 use fleet_types::{AgentId, FleetName, NodeId, NotifierName, SecretName, Timestamp};
 
 use super::remedies::remedy;
@@ -43,7 +44,7 @@ fn about_fleet(fleet: &FleetName, problem: Problem) -> Problem {
     about(resource::fleet(fleet), problem)
 }
 
-/// Gives a problem its severity and its command, and the usual title unless it has one.
+/// Gives a problem its severity, and the usual title and command unless it has its own.
 pub(crate) fn complete(state: &State, problem: &mut Problem) {
     let node = problem
         .subject
@@ -52,7 +53,11 @@ pub(crate) fn complete(state: &State, problem: &mut Problem) {
     let ids: Vec<&str> = problem.subject.split('/').skip(1).step_by(2).collect();
     let name = node.map_or_else(|| ids.join("/"), |node| node.name.to_string());
     let own_title: String = std::mem::take(&mut problem.title);
+    let own_command: String = std::mem::take(&mut problem.command);
     fleet_proto::problems::complete(problem, &name);
+    if !own_command.is_empty() {
+        problem.command = own_command;
+    }
     if !own_title.is_empty() {
         problem.title = own_title;
     }
@@ -353,10 +358,10 @@ fn of_node(state: &State, node: &Node, stuck: &[AgentId], found: &mut Vec<Proble
                 "start its daemon: `systemctl start fleet-cluster`; if the daemon runs, open the ports between the nodes",
             )),
             (_, Schedulable::Draining) if state.placed_on(node.id).len() > 0 => {
-                let left = state.placed_on(node.id).len();
+                let left = number_of(state.placed_on(node.id).len(), "agent");
                 found.push(problem(
                     "NODE_DRAINING",
-                    format!("{name} is being drained; {left} agents are still there"),
+                    format!("{name} is being drained, and still has {left}"),
                     &drain_advice(state, node, stuck),
                 ));
             }
@@ -524,7 +529,12 @@ pub(crate) fn of_agent(
         if urgent.is_none() { super::memory_problems::of_agent(observed, agent) } else { None };
     let [failing, waiting] = of_messages(agent, condition);
     let of_guests = super::guest_problems::of_agent(observed, agent);
-    let all = [urgent, failing, waiting].into_iter().chain(of_guests).chain([of_memory]).flatten();
+    let crashing = super::crashes::of_agent(observed, agent, condition);
+    let all = [urgent, failing, waiting, crashing]
+        .into_iter()
+        .chain(of_guests)
+        .chain([of_memory])
+        .flatten();
     all.map(|found| about(resource::agent(&agent.id), found)).collect()
 }
 

@@ -177,7 +177,7 @@ fn of_relapses(node: &Node) -> Option<Problem> {
     })
 }
 
-fn of_bans(node: &Node) -> Option<Problem> {
+fn of_bans(state: &State, node: &Node) -> Option<Problem> {
     let Node { id, name, health, .. } = node;
     let until = health.bans.iter().map(|ban| ban.until).max()?;
     let minutes = until.0.saturating_sub(fleet_runtime::clock::cluster_now().0).div_ceil(60_000);
@@ -185,9 +185,14 @@ fn of_bans(node: &Node) -> Option<Problem> {
         Some(fleet) => format!("{} in fleet {fleet}", ban.kind.runtime),
         None => ban.kind.runtime.to_string(),
     });
+    let is_witness = |uid: u32| health.bans.iter().any(|ban| ban.witness == Some(uid));
+    let witnesses = state.agents().values().filter(|agent| is_witness(agent.uid));
+    let witnesses: Vec<String> = witnesses.map(|agent| agent.id.to_string()).collect();
+    // A ban of an earlier release has no witness.
+    let who: String = if witnesses.is_empty() { "agents".into() } else { witnesses.join(", ") };
     let message = format!(
-        "agents have failed on node {id} ({name}), and then served on another node ({}); it is \
-         the last choice for such agents for {minutes} min",
+        "{who} failed on node {id} ({name}), and then served on another node; {name} is the last \
+         choice for such agents ({}) for {minutes} min",
         Vec::from_iter(kinds).join(", ")
     );
     let action = format!(
@@ -204,7 +209,7 @@ pub(crate) fn find(state: &State, observed: &Observed, contact: Contact<'_>) -> 
             of_past_blockade(node, contact).or_else(|| of_sickness(state, observed, node)),
             of_slow_disk(node),
             of_relapses(node),
-            of_bans(node),
+            of_bans(state, node),
         ];
         all.map(|problem| problem.map(|problem| about_node(node.id, problem)))
     };

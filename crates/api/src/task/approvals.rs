@@ -11,14 +11,26 @@ use fleet_core::{
     Operation, State,
     commands::{DecideTasks, SubmitTasks, WithdrawCalls},
     model::{Task, TaskReason, TaskState, TaskTerms, TaskText, TextKey},
+    rules::RULES_OF_EQUAL_CALLS,
 };
 use fleet_proto::{host::HoldCallResponse, resource, storage::StoredCall, v1};
 use fleet_types::{AgentId, FleetName, TaskId, limits::TASK_TEXT_BYTES_MAX};
 use prost::Message;
+use serde_json::Value;
 use tonic::Status;
 
 use super::view::reads_calls;
 use crate::Api;
+
+/// Most characters of the arguments in a note. The id of the request tells longer ones apart.
+const NOTED_CHARS_MAX: usize = 1_000;
+
+/// Returns the latest earlier call that equals a call, and that was or may have been done.
+fn equal_call<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
+    let may_be_done = |it: &&Task| it.state == TaskState::Succeeded || it.is_in_doubt();
+    let earlier = state.equal_calls(&task.terms).filter(|it| it.serial < task.serial);
+    earlier.filter(may_be_done).max_by_key(|it| it.serial)
+}
 
 impl Api {
     /// Returns the command that approves or declines a task.
@@ -40,18 +52,16 @@ impl Api {
         open_call(&self.secrets.sealing, &text.fleet, &text.sealed)
     }
 
-    pub(super) fn show_call(
-        &self,
-        state: &State,
-        caller: &Caller,
-        task: &Task,
-    ) -> Option<v1::ToolCall> {
-        let StoredCall { arguments, guest, conversation, .. } =
-            self.stored_call(state, task).filter(|_| reads_calls(caller))?;
-        Some(v1::ToolCall { arguments, guest, conversation })
+    /// Adds the call of a task to its message, if the caller may read the call.
+    pub(super) fn add_call(&self, state: &State, caller: &Caller, task: &Task, to: &mut v1::Task) {
+        let call = self.stored_call(state, task).filter(|_| reads_calls(caller));
+        let Some(StoredCall { arguments, guest, conversation, .. }) = call else { return };
+        to.tool_call = Some(v1::ToolCall { arguments, guest, conversation });
+        let equal = equal_call(state, task).map(|it| resource::task(&it.agent.fleet, it.id));
+        to.equal_task = equal.unwrap_or_default();
     }
 
-    /// Says how a call has ended, in words for the model that follow "your call of the tool".
+    /// Names a call, and says what has become of it, in words for the model that follow "your call of the tool".
     pub(super) fn outcome_of(&self, state: &State, task: &Task) -> String {
         let text: Option<&TaskText> = state.task_text(TextKey::Result(task.id));
         let result: String = text
@@ -59,9 +69,9 @@ impl Api {
             .unwrap_or_default();
         let words: &str = match task.reason {
             _ if task.state == TaskState::Succeeded => "was approved, and is done. The result:",
+            _ if task.is_open() => "was approved, and is not done yet. Do not call the tool again.",
             Some(TaskReason::ToolFailed) => "was approved, but has failed. The error:",
-            // A recovered state may lack both the approval and the call.
-            reason if task.attempts > 0 || reason == Some(TaskReason::Recovered) => {
+            _ if task.attempts > 0 || task.is_in_doubt() => {
                 "was approved or lost in an outage, and nobody knows whether it was done."
             }
             _ if task.approval.is_some() => {
@@ -72,7 +82,18 @@ impl Api {
             }
             _ => "was declined. Nothing was done.",
         };
-        format!("{} {words} {result}", task.terms.title).trim_end().into()
+        // The model would take the error of a repeat for the outcome.
+        let result: &str = if task.is_in_doubt() { "" } else { &result };
+        let arguments: String = self.stored_call(state, task).unwrap_or_default().arguments;
+        let rest: &str = if arguments.chars().count() > NOTED_CHARS_MAX { "…" } else { "" };
+        let Task { id, terms, .. } = task;
+        let call =
+            format!("{} (request {id}, with {arguments:.NOTED_CHARS_MAX$}{rest})", terms.title);
+        let outcome: String = format!("{call} {words} {result}").trim_end().into();
+        // Otherwise the guest would hear that nothing was done for her at all.
+        let Some(earlier) = equal_call(state, task) else { return outcome };
+        let was: &str = if earlier.is_in_doubt() { "may have been" } else { "was" };
+        format!("{outcome} Before that, the equal request {} {was} done.", earlier.id)
     }
 
     /// Returns a number from which no reader of the log can tell the guest or the key.
@@ -80,7 +101,22 @@ impl Api {
         keyed_number(&self.secrets.agent_token_key, format!("{purpose}\0{bot}\0{text}").as_bytes())
     }
 
-    /// Stores a call as a held task, unless its idempotency key has a task already.
+    /// Returns the number that equal calls share, or that the task with this id has already.
+    fn fingerprint(&self, bot: &AgentId, id: TaskId, call: &StoredCall) -> u64 {
+        if let Some(known) = self.raft.read(|state| state.task(id).map(|it| it.terms.fingerprint)) {
+            return known;
+        }
+        if self.raft.rules() < RULES_OF_EQUAL_CALLS {
+            return 0;
+        }
+        let mut arguments: Value = serde_json::from_str(&call.arguments)
+            .unwrap_or_else(|_| call.arguments.as_str().into());
+        arguments.sort_all_objects();
+        self.number_for("arguments", bot, &format!("{}\0{arguments}", call.tool))
+    }
+
+    /// Stores a call as a held task, unless its idempotency key has a task already, or its guest
+    /// has an equal open call.
     ///
     /// # Errors
     /// At a limit of open requests, and unless this node leads.
@@ -100,6 +136,7 @@ impl Api {
             call_for: Some(self.number_for("guest", bot, asker)),
             title: super::title::parse(&call.tool)?,
             failures_max: 1,
+            fingerprint: self.fingerprint(bot, id, call),
             // With the name of an agent, the bot's model could read the calls of other guests.
             ..TaskTerms::new(format!("bot:{bot}"))
         };
@@ -109,17 +146,19 @@ impl Api {
             id,
             fleet: bot.fleet.clone(),
             agents: vec![bot.agent.clone()],
-            terms,
+            terms: terms.clone(),
             sealed,
             caller: None,
             idle_callers: Vec::new(),
         });
         self.proposer.commit(None, bytes, Box::new(|_| Ok(submit))).await?;
-        let outcome: Option<String> = self.raft.read(|state| {
-            state.task(id).filter(|it| !it.is_open()).map(|it| self.outcome_of(state, it))
+        let found: Option<HoldCallResponse> = self.raft.read(|state| {
+            let equal = || state.equal_calls(&terms).max_by_key(|it| it.serial);
+            let task: &Task = state.task(id).or_else(equal)?;
+            let outcome = if task.is_held() { String::new() } else { self.outcome_of(state, task) };
+            Some(HoldCallResponse { task: resource::task(&bot.fleet, task.id), outcome })
         });
-        let task: String = resource::task(&bot.fleet, id);
-        Ok(HoldCallResponse { task, outcome: outcome.unwrap_or_default() })
+        found.ok_or_else(|| Status::unavailable("the task of the call is gone"))
     }
 
     /// Ends the calls for a guest with these ids, who was blocked or erased.

@@ -10,6 +10,8 @@
 //! # Guarantees
 //! - A call that may have arrived is repeated only if the node says that a repeat does no harm.
 //! - The guest reads that nothing was done only if no server can have acted.
+//! - A call counts as told only once the chat service has the bot's words. Otherwise the owner is
+//!   asked to tell the guest.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -26,10 +28,12 @@ use fleet_core::{
 };
 use fleet_proto::{
     error::reason,
+    guests,
     host::{
         Addressee, MakeCallRequest, MakeCallResponse, TellOutcomeRequest, make_call_response::End,
-        model_entry_service_client::ModelEntryServiceClient,
+        model_entry_service_client::ModelEntryServiceClient, tell_outcome_response::Answer,
     },
+    resource,
     storage::StoredCall,
 };
 use fleet_types::{AgentId, TaskId};
@@ -71,7 +75,45 @@ impl Api {
         Some((client, Addressee { term, node_id: id.0, epoch: epoch.0 }))
     }
 
-    /// Gives the bot a note on the end of a call. An error is worth another attempt.
+    /// Gives the bot a note or a message for its owner. Returns the state of the answer, or the
+    /// cause of a final refusal. An outer error is worth another attempt.
+    async fn ask_bot(
+        &self,
+        task: &Task,
+        request: TellOutcomeRequest,
+    ) -> Result<Result<Answer, &'static str>, String> {
+        let away = || "the bot does not run, or is busy or silent in this conversation".to_owned();
+        let (mut node, _) = self.entry_of(&task.agent, 0).ok_or_else(away)?;
+        let request = TellOutcomeRequest { agent: task.agent.to_string(), ..request };
+        let answer = timeout(ANSWER_MAX, node.tell_outcome(request)).await.map_err(|_| away())?;
+        match answer.map_err(|error| reason(&error)) {
+            Ok(answer) => Ok(Ok(answer.get_ref().answer())),
+            Err(Some(why)) if why == "CONVERSATION_NOT_FOUND" => {
+                Ok(Err("the bot no longer has the conversation"))
+            }
+            Err(Some(why)) if why == "NOT_SUPPORTED" => {
+                Ok(Err("the bot may not write to this guest, or its gateway is too old"))
+            }
+            Err(_) => Err(away()),
+        }
+    }
+
+    /// Lets the bot write to its owner about a call, once for each `topic`.
+    async fn ask_owner(&self, task: &Task, topic: &str, words: &str) -> Result<(), String> {
+        let host: Option<String> = self.raft.read(|state| self.domain_host(state));
+        let name: String = resource::task(&task.agent.fleet, task.id);
+        let request: TellOutcomeRequest = TellOutcomeRequest {
+            text: guests::about_request(words, &name, host.as_deref()),
+            request_id: format!("{topic}-{}-{}", task.id, task.serial),
+            is_for_owner: true,
+            ..TellOutcomeRequest::default()
+        };
+        // After a final refusal, the problem in `status` still reaches the owner.
+        self.ask_bot(task, request).await.map(drop)
+    }
+
+    /// Gives the bot a note on the end of a call, and follows the bot's answer to its guest. An
+    /// error is worth another attempt.
     pub(crate) async fn tell_outcome(&self, task: &Task) -> Result<Told, String> {
         let read = |state: &State| {
             // A block, an erasure or a deletion may have come between two attempts.
@@ -81,26 +123,39 @@ impl Api {
         };
         let Some((call, outcome)) = self.raft.read(read) else { return Ok(Told::Nothing) };
         let Some(call) = call else { return Ok(Told::Failed("the call has expired".into())) };
+        let tool: &str = &call.tool;
+        if task.is_in_doubt() {
+            let words: String = format!(
+                "Nobody knows whether a call of the tool {tool} was done. Look in the shop's own \
+                 records before you do it by hand."
+            );
+            self.ask_owner(task, "doubt", &words).await?;
+        }
         if call.guest.is_empty() {
             return Ok(Told::Nothing);
         }
         let request: TellOutcomeRequest = TellOutcomeRequest {
-            agent: task.agent.to_string(),
             conversation: call.conversation,
+            guest: call.guest,
             text: format!("{NOTE} {outcome}\nTell the guest now, and do not call the tool again.]"),
             request_id: format!("task-{}-{}", task.id, task.serial),
+            ..TellOutcomeRequest::default()
         };
-        let away = || "the bot does not run, or is busy or silent in this conversation".to_owned();
-        let (mut node, _) = self.entry_of(&task.agent, 0).ok_or_else(away)?;
-        let answer = timeout(ANSWER_MAX, node.tell_outcome(request)).await.map_err(|_| away())?;
-        match answer.map_err(|error| reason(&error)) {
-            Ok(_) => Ok(Told::Sent),
-            Err(Some(why)) if why == "CONVERSATION_NOT_FOUND" => Ok(Told::Nothing),
-            Err(Some(why)) if why == "NOT_SUPPORTED" => {
-                Ok(Told::Failed("the guest is blocked, or the bot's gateway is too old".into()))
+        let why: &str = match self.ask_bot(task, request).await? {
+            Ok(Answer::Sent) => return Ok(Told::Sent),
+            Ok(Answer::Waiting) => return Err("the bot's answer has not left in time".into()),
+            Ok(Answer::Failed) => {
+                "the model has failed, or the chat service has refused the answer"
             }
-            Err(_) => Err(away()),
-        }
+            Ok(Answer::Unspecified) => "the bot's gateway does not say whether it has answered",
+            Err(why) => why,
+        };
+        let words: String = format!(
+            "A guest may not have heard the outcome of a call of the tool {tool}. Please tell the \
+             guest yourself."
+        );
+        self.ask_owner(task, "untold", &words).await?;
+        Ok(Told::Failed(why.into()))
     }
 }
 

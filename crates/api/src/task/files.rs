@@ -51,7 +51,8 @@ pub(super) fn parse_keep(stated: Option<prost_types::Duration>) -> Result<u64, S
 
 impl Api {
     fn transfer(&self) -> Transfer {
-        Transfer::new(self.raft.clone(), self.identity.clone(), self.copies.clone())
+        let key: [u8; 32] = self.secrets.agent_token_key;
+        Transfer::new(self.raft.clone(), self.identity.clone(), self.copies.clone(), key)
     }
 
     /// Returns a name for files on the voters, which no other caller can reach.

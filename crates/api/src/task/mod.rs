@@ -48,7 +48,7 @@ use super::{Api, paging::Page};
 /// Time for which `WaitForTask` waits unless the caller states one, and the longest such time.
 const WAIT: Duration = Duration::from_secs(30);
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Most held tasks in a page, because each may come with the arguments of its call.
+/// Most held or decided tasks in a page, because each may come with the arguments of its call.
 const HELD_PAGE_MAX: i32 = 50;
 
 fn parse_name(name: &str) -> Result<(FleetName, TaskId), Status> {
@@ -134,6 +134,11 @@ impl Api {
             invalid_field("PAGE_TOKEN_INVALID", "page_token", token, "leave it out to begin a list")
         })?;
         let only_held: bool = request.needs_approval;
+        if only_held && request.decided {
+            let why: &str = "no task fits both `decided` and `needs_approval`: state one of them";
+            return Err(invalid_field("FILTER_INVALID", "decided", "true", why));
+        }
+        let has_calls: bool = only_held || request.decided;
         let tasks: Box<dyn Iterator<Item = &Task>> = if request.name.is_empty() && only_held {
             Box::new(state.held_tasks().filter(|task| task.serial < end))
         } else if request.name.is_empty() {
@@ -146,20 +151,23 @@ impl Api {
         let listed = tasks.filter(|task| {
             (states.is_empty() || states.contains(&task_state(task.state).into()))
                 && scope.covers(task)
-                && (!only_held || task.is_held())
+                && (!has_calls || task.terms.needs_approval && task.is_held() == only_held)
                 && sees(caller, task)
         });
         let size: i32 = match request.page_size {
-            stated if only_held && (stated == 0 || stated > HELD_PAGE_MAX) => HELD_PAGE_MAX,
+            stated if has_calls && (stated == 0 || stated > HELD_PAGE_MAX) => HELD_PAGE_MAX,
             stated => stated,
         };
         let mut page = Page::new(size, "")?;
         let mut budgets = Budgets::default();
         let mut last_seen = 0;
         let listed = listed.inspect(|task| last_seen = task.serial);
-        page.fill(listed.map(|task| v1::Task {
-            tool_call: only_held.then(|| self.show_call(state, caller, task)).flatten(),
-            ..self.show_task(state, task, &mut budgets)
+        page.fill(listed.map(|task| {
+            let mut shown: v1::Task = self.show_task(state, task, &mut budgets);
+            if has_calls {
+                self.add_call(state, caller, task, &mut shown);
+            }
+            shown
         }));
         // The last task that the page has seen did not fit, and begins the next page.
         let next_page_token = page.has_more().then(|| (last_seen + 1).to_string());

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use fleet_control::{auth::caller::Caller, leader::tasks::takes_messages};
 use fleet_core::{
     Agent, Desired, State,
-    model::{Schedule, ScheduleKey, Streak, Task, TaskState},
+    model::{Schedule, ScheduleKey, Streak, Task, TaskState, Told},
 };
 use fleet_definition::Runtimes;
 use fleet_proto::{
-    convert::{api::timestamp, tasks as convert},
+    convert::{api::timestamp, tasks as convert, tell},
     resource,
     v1::{self, Problem},
 };
 use fleet_runtime::clock;
-use fleet_types::{FleetName, Group, Timestamp};
+use fleet_types::{FleetName, Group, TaskId, Timestamp};
 
 use crate::status::problems::{about, problem};
 
@@ -28,6 +28,9 @@ const SCHEDULES_MAX: usize = 50;
 const SCHEDULE_SHOWN_MS: u64 = 24 * 3_600 * 1_000;
 /// Time for which the status counts a failed task, in milliseconds.
 const FAILED_SHOWN_MS: u64 = 3_600 * 1_000;
+/// Time for which the status names a call that needs its owner after its end, in milliseconds. The
+/// cluster gives up telling a guest only after 23 hours.
+const CALL_SHOWN_MS: u64 = 48 * 3_600 * 1_000;
 /// Time after which a task has waited too long for its turn, in milliseconds.
 const LONG_WAIT_MS: u64 = 3_600 * 1_000;
 /// The same for an approved call of a tool, for which a guest waits.
@@ -78,9 +81,12 @@ fn cause_of(task: &Task) -> &'static str {
 /// Describes the tasks of a fleet that have recently failed for good.
 fn of_failed_tasks(state: &State, fleet: &FleetName, now: Timestamp) -> Option<Problem> {
     let since: Timestamp = Timestamp(now.0.saturating_sub(FAILED_SHOWN_MS));
-    let latest: &Task = state.task(state.failed_tasks(fleet, since).next_back()?)?;
+    // A call in doubt may have been done, so it has a problem of its own.
+    let is_failure = |id: &TaskId| state.task(*id).is_some_and(|it| !it.is_in_doubt());
+    let mut failed = state.failed_tasks(fleet, since);
+    let latest: &Task = state.task(failed.rfind(is_failure)?)?;
     let name: String = format!("{fleet}/{}", latest.id);
-    let others: String = match state.failed_tasks(fleet, since).count() - 1 {
+    let others: String = match failed.filter(is_failure).count() {
         0 => String::new(),
         count => format!(", after {count} more within the last hour"),
     };
@@ -95,6 +101,44 @@ fn of_failed_tasks(state: &State, fleet: &FleetName, now: Timestamp) -> Option<P
     };
     let found: Problem = about(resource::fleet(fleet), problem("TASKS_FAILED", message, &action));
     Some(Problem { last_time: Some(timestamp(latest.ended)), ..found })
+}
+
+/// Describes the calls of tools whose outcomes the owner must look up, or pass on to their guests.
+fn of_calls<'a>(calls: impl Iterator<Item = &'a Task>, now: Timestamp) -> Vec<Problem> {
+    let mut by_kind: BTreeMap<(&FleetName, bool), Vec<&Task>> = BTreeMap::new();
+    for task in calls.filter(|it| now < it.ended.plus_ms(CALL_SHOWN_MS)) {
+        let is_untold: bool = matches!(task.told.as_deref(), Some(Told::Failed(_)));
+        for (applies, is_doubt) in [(task.is_in_doubt(), true), (is_untold, false)] {
+            if applies {
+                by_kind.entry((&task.agent.fleet, is_doubt)).or_default().push(task);
+            }
+        }
+    }
+    let describe = |((fleet, is_doubt), tasks): ((&FleetName, bool), Vec<&Task>)| {
+        let latest: &Task = tasks.iter().copied().max_by_key(|it| it.ended)?;
+        let call: String =
+            format!("the call {fleet}/{} of the tool {}", latest.id, latest.terms.title);
+        let (reason, mut message, deed): (&str, String, &str) = if is_doubt {
+            let message: String = format!("nobody knows whether {call} was done");
+            ("APPROVAL_IN_DOUBT", message, "look in the shop's own records before you repeat it")
+        } else {
+            let why: &str = tell::state(latest).1;
+            let message: String =
+                format!("the guest may not have heard how {call} has ended: {why}");
+            ("APPROVAL_UNTOLD", message, "tell the guest with `fleet-cluster conversation say`")
+        };
+        if tasks.len() > 1 {
+            message = format!("{message}; earlier such calls: {}", tasks.len() - 1);
+        }
+        let action: String = format!(
+            "`fleet-cluster task get {fleet}/{}` shows guest and arguments; {deed}; the problem ends \
+             after two days",
+            latest.id
+        );
+        let found: Problem = about(resource::fleet(fleet), problem(reason, message, &action));
+        Some(Problem { last_time: Some(timestamp(latest.ended)), ..found })
+    };
+    by_kind.into_iter().filter_map(describe).collect()
 }
 
 /// Says how a task has waited for too long, if it has.
@@ -256,6 +300,7 @@ pub(crate) fn problems(state: &State, runtimes: &Runtimes, caller: &Caller) -> V
         }
         found.extend(of_failed_tasks(state, fleet, now));
     }
+    found.extend(of_calls(state.calls().filter(|it| is_shown(&it.agent.fleet)), now));
     for ((fleet, _), schedule) in state.schedules() {
         if schedule.next.is_some() && is_shown(fleet) {
             found.extend(of_schedule(state, runtimes, schedule, now));

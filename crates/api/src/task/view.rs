@@ -144,7 +144,7 @@ impl Api {
         shown.after =
             task.terms.after.iter().filter_map(|id| convert::name_of(state, *id)).collect();
         shown.texts_hidden = !reads_texts(caller) || task.is_call() && !reads_calls(caller);
-        shown.tool_call = self.show_call(state, caller, task);
+        self.add_call(state, caller, task, &mut shown);
         let is_expired: bool = task.is_result_expired(clock::cluster_now());
         let result = state.task_text(TextKey::Result(task.id)).filter(|_| !is_expired);
         if task.state == TaskState::Succeeded && result.is_none() {

@@ -46,7 +46,7 @@ fn command_groups(path: &str) -> &'static [Group] {
             ("Define", "create copy update delete"),
         ],
         "node" => &[
-            ("Inspect", "list get plan-loss wait-ready"),
+            ("Inspect", "list get plan-loss last-loss wait-ready"),
             ("Maintenance", "may-stop drain cordon uncordon hold release"),
             ("Membership", "promote demote remove confirm-dead"),
         ],
@@ -66,6 +66,7 @@ const CREDENTIALS: Group = ("Credentials", "password-file ca ssh-key ssh-known-h
 /// Groups of the options that define agents and fleets. Each command has only some of the options.
 const DEFINITION: &[Group] = &[
     ("Configuration", "config config-file version setup setup-timeout"),
+    ("Build", "build build-input build-variable build-timeout"),
     ("Bot", "persona persona-file skill channel apology remove-channel remove-skills remove-bot"),
     (
         "Guests of a bot",
@@ -89,6 +90,7 @@ const DEFINITION: &[Group] = &[
         "public-path stored-path limit-senders public-socket remove-public-path \
          remove-stored-path remove-public-socket",
     ),
+    ("Host names", "host-name remove-host-name"),
     ("Placement", "node-label distinct-nodes spread-by min-version priority remove-node-label"),
     ("Reservations", "request-memory request-resting-memory request-cpus idle allow-overcommit"),
     ("Limits", "memory cpus processes open-files home-size log-size"),
@@ -96,9 +98,9 @@ const DEFINITION: &[Group] = &[
         "Bounds, for admins",
         "max-agents max-memory max-cpus max-disk max-priority max-waiting-tasks remove-bounds",
     ),
-    ("Bounds of the network, for admins", "max-network max-hosts"),
+    ("Bounds of the network, for admins", "max-network max-hosts max-host-names"),
     ("Page", "contact"),
-    ("Failover", "class home home-copy-age chat-repeats"),
+    ("Failover", "class home home-copy-age chat-repeats may-lose-messages"),
     ("Rollout", "dry-run at-once trial trials-ignore-chats no-wait timeout"),
 ];
 
@@ -111,8 +113,11 @@ fn option_groups(path: &str) -> &'static [Group] {
             DEFINITION
         }
         "access grant" => &[
-            ("Way to log in", "token page once email group save"),
-            ("Reach of a provisioner", "fleet-prefix max-fleets provider max-network max-hosts"),
+            ("Way to log in", "token page reusable email group save"),
+            (
+                "Reach of a provisioner",
+                "fleet-prefix max-fleets provider max-network max-hosts max-host-names",
+            ),
             (
                 "Widest bounds of a provisioner's fleets",
                 "max-agents max-memory max-cpus max-disk max-priority max-waiting-tasks max-shares",
@@ -142,7 +147,8 @@ fn option_groups(path: &str) -> &'static [Group] {
             ("Bot", "persona time-zone channel token-file audience telegram-server"),
             (
                 "Slack and WhatsApp",
-                "app-token-file app-secret-file verify-token-file account channel-server",
+                "app-token-file may-lose-messages app-secret-file verify-token-file account \
+                 channel-server",
             ),
             ("Cluster", "advertise backup"),
         ],

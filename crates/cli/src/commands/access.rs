@@ -72,9 +72,8 @@ enum Command {
     },
     /// Refuse all contexts with certificates from now on, for good
     ///
-    /// Root on a worker can then no longer operate the cluster. Give everybody a grant first;
-    /// `audit --by certificate` shows whether certificates are still in use. Run this command with
-    /// a grant, or with --own-keys.
+    /// Give everybody a grant first; `audit --by certificate` shows whether certificates are still
+    /// in use. Run this command with a grant, or with --own-keys.
     EndCertificates,
     /// Show your own name and rights
     Whoami,
@@ -112,11 +111,14 @@ struct Grant {
     token: bool,
     /// Print only a link to the page at this address, like `https://bots.example.com`
     ///
-    /// Without --once, the link gives any browser the rights of the grant, until the grant ends.
+    /// The link is an invitation, which logs one browser in within 7 days.
     #[arg(long, value_parser = web::public_address, conflicts_with = "token", value_name = "URL")]
     page: Option<http::Uri>,
-    /// Make the link of --page an invitation, which works for one browser and within 7 days
-    #[arg(long, requires = "page")]
+    /// Let the link of --page log any browser in, until the grant ends; keep it like a password
+    #[arg(long, requires = "page", conflicts_with = "once")]
+    reusable: bool,
+    /// States the default of --page.
+    #[arg(long, requires = "page", hide = true)]
     once: bool,
     /// Print no token: the person with this verified address logs in; see `domain login`
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["token", "page", "save", "group"])]
@@ -250,7 +252,7 @@ fn request(args: &Grant) -> CreateGrantRequest {
         role: role.into(),
         fleet_ids: args.fleets.clone(),
         may: args.may.clone(),
-        invitation: args.once,
+        invitation: args.once || (args.page.is_some() && !args.reusable),
         renew: args.renew,
         provisioning: provisioning(args),
         login_email: args.email.clone().unwrap_or_default(),
@@ -305,8 +307,12 @@ async fn grant(client: &Client, own: Context, args: Grant) -> Result<()> {
     }
     let grant = answer.grant.unwrap_or_default();
     let next = match people.as_str() {
+        "" if grant.invitation_expire_time.is_some() => "Its link logs one browser in".into(),
         "" => "Its token cannot be shown again".into(),
-        people => format!("The page now lets {people} log in"),
+        // A plain login takes only the first grant of a person who has several.
+        people => {
+            format!("The page now lets {people} log in to it at /oidc/start?grant={}", args.name)
+        }
     };
     eprintln!(
         "grant {name}: role {}, fleets {}, expires {}. {next}.",
@@ -407,11 +413,10 @@ pub async fn run(global: &Global, args: Access) -> Result<ExitCode> {
         Command::Confirm { names, all } => confirm(&client, names, all).await?,
         Command::EndCertificates => {
             let request = EndCertificatesRequest { request_id: request_id() };
-            let answer = call!(client, GrantServiceClient::end_certificates, request).await?;
+            call!(client, GrantServiceClient::end_certificates, request).await?;
             eprintln!(
                 "contexts with certificates work no longer; root on a voter needs no context"
             );
-            answer.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         }
         Command::Authority => print!("{}", context.ca_pem),
         Command::Whoami => whoami(global, &client).await?,

@@ -94,6 +94,11 @@ pub struct BoundOptions {
     /// Number of shares of the cluster's large port blocks, schedules, secrets and files
     #[arg(long, value_name = "COUNT")]
     max_shares: Option<u32>,
+    /// All host names that agents may have, with commas; '' for none
+    ///
+    /// The grant of a provisioner may have *.example.com, for all names below that domain.
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    max_host_names: Option<Vec<String>>,
 }
 
 impl BoundOptions {
@@ -118,5 +123,8 @@ impl BoundOptions {
         reach.write(self.max_network, &self.max_hosts, mask);
         mask.set("bounds.waiting_tasks", &mut bounds.waiting_tasks, self.max_waiting_tasks);
         mask.set("bounds.shares", &mut bounds.shares, self.max_shares);
+        let mut names: Option<Vec<String>> = self.max_host_names.clone();
+        names.iter_mut().for_each(|names| names.retain(|it| !it.is_empty()));
+        mask.set("bounds.host_names", &mut bounds.host_names, names);
     }
 }

@@ -134,7 +134,7 @@ fn row(chat: &v1::Conversation, is_wide: bool) -> Vec<String> {
         fleet_proto::guests::visitor_label(&chat.guest).filter(|_| chat.guest_name.is_empty());
     vec![
         chat.id.clone(),
-        chat.guest.clone(),
+        if chat.is_group { "(group)".into() } else { chat.guest.clone() },
         format!("{:.width$}", label.as_ref().unwrap_or(&chat.guest_name)),
         chat.message_count.to_string(),
         age(chat.update_time.as_ref()),
@@ -150,7 +150,8 @@ pub fn quoted(text: &str) -> String {
 
 fn transcript(chat: Option<&v1::Conversation>, messages: &[v1::ConversationMessage]) -> String {
     let chat = chat.cloned().unwrap_or_default();
-    let mut text = format!("conversation {} with {} {:?}", chat.id, chat.guest, chat.guest_name);
+    let guest: &str = if chat.is_group { "the group" } else { &chat.guest };
+    let mut text = format!("conversation {} with {guest} {:?}", chat.id, chat.guest_name);
     if !chat.guest_address.is_empty() {
         text += &format!("\nhas left the address {:?}", chat.guest_address);
     }
@@ -164,6 +165,10 @@ fn transcript(chat: Option<&v1::Conversation>, messages: &[v1::ConversationMessa
         let time = message.create_time.map(|it| Timestamp { nanos: 0, ..it }.to_string());
         let time = time.unwrap_or_else(|| "-".into());
         text += &format!("\n{time} {}", message.author_name());
+        if !message.guest.is_empty() {
+            let to: &str = if message.author_name() == "guest" { "" } else { " to" };
+            text += &format!("{to} {} {:?}", message.guest, message.guest_name);
+        }
         text += match message.kind() {
             Kind::Step if !message.text.is_empty() => " (inner step, not sent)",
             Kind::Apology => " (after a failure)",

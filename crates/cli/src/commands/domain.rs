@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::{Parser, Subcommand, builder::NonEmptyStringValueParser};
 use fleet_client::Client;
 use fleet_proto::v1::{
@@ -30,11 +30,14 @@ pub enum Domain {
     ///
     /// The name must lead to port 443 of voters. The command replaces all earlier settings.
     Set(Set),
-    /// Show the name, its certificate and the login provider
+    /// Show the name, the host names of agents, their certificates and the login provider
     #[command(aliases = ["show", "status"])]
     Get,
-    /// Order a certificate with a new key now
+    /// Order certificates with new keys now, for the domain and for each host name of an agent
     Renew {
+        /// Only repeat the orders that have failed, for example after a change in the DNS
+        #[arg(long)]
+        failed: bool,
         #[command(flatten)]
         wait: Wait,
     },
@@ -131,6 +134,13 @@ fn describe(shown: &GetDomainResponse) -> String {
     let provider = shown.login_provider.clone().unwrap_or_default();
     let session = provider.session_ttl.map(|it| passed(it.seconds.unsigned_abs()));
     let redirect = session.as_ref().map(|_| format!("https://{}/oidc/callback", domain.host));
+    let host_name = |it: &v1::HostNameStatus| {
+        let agent: String = it.agent.replacen("fleets/", "", 1).replacen("/agents/", "/", 1);
+        let end = time(it.expire_time).map(|end| format!("certificate ends at {end}"));
+        let failure = Some(it.failure.clone()).filter(|it| !it.is_empty());
+        let parts = [Some(agent), end, it.ordering.then(|| "order under way".into()), failure];
+        format!("\n  {}: {}", it.host, Vec::from_iter(parts.into_iter().flatten()).join(", "))
+    };
     sheet(&[
         ("address", format!("https://{}", domain.host)),
         ("management", if domain.without_management { "off".into() } else { String::new() }),
@@ -139,6 +149,7 @@ fn describe(shown: &GetDomainResponse) -> String {
         ("authority", domain.acme_directory.clone()),
         ("next order", next.unwrap_or_default()),
         ("failure", shown.failure.clone()),
+        ("host names", shown.host_names.iter().map(host_name).collect()),
         ("login at", provider.issuer),
         ("client", provider.client_id),
         ("redirect", redirect.unwrap_or_default()),
@@ -171,6 +182,25 @@ async fn await_order(client: &Client, wait: Wait) -> Result<()> {
         Ok(if ordering { Err("the order is under way".into()) } else { Ok(()) })
     };
     wait_for(wait.timeout, "the domain has no new certificate", look).await
+}
+
+async fn await_host_names(client: &Client, wait: Wait) -> Result<()> {
+    let look = || async {
+        let names: Vec<v1::HostNameStatus> = get(client).await?.host_names;
+        if let Some(name) = names.iter().find(|it| it.ordering) {
+            return Ok(Err(format!("the order for {} is under way", name.host)));
+        }
+        if let Some(name) = names.iter().find(|it| !it.failure.is_empty()) {
+            bail!(
+                "the order for {} has failed: {}. Check that the name leads to the same addresses \
+                 as the domain, and run `fleet-cluster domain renew --failed`",
+                name.host,
+                name.failure
+            );
+        }
+        Ok(Ok(()))
+    };
+    wait_for(wait.timeout, "a host name has no new certificate", look).await
 }
 
 async fn set_provider(client: &Client, login: Option<Login>) -> Result<()> {
@@ -216,10 +246,13 @@ pub async fn run(global: &Global, command: Domain) -> Result<ExitCode> {
             set(&client, Some(domain), false).await?;
             await_order(&client, wait).await?;
         }
-        Domain::Renew { wait } => {
+        Domain::Renew { failed, wait } => {
             let missing = "the cluster has no domain: run `fleet-cluster domain set NAME`";
-            set(&client, Some(get(&client).await?.domain.context(missing)?), true).await?;
+            set(&client, Some(get(&client).await?.domain.context(missing)?), !failed).await?;
             await_order(&client, wait).await?;
+            if !wait.no_wait {
+                await_host_names(&client, wait).await?;
+            }
         }
         Domain::Login(login) => set_provider(&client, Some(login)).await?,
         Domain::Clear { login: true } => set_provider(&client, None).await?,

@@ -8,6 +8,7 @@ mod allowed_hosts;
 pub mod audit;
 pub mod backup;
 pub mod bounds;
+mod browser;
 pub mod budgets;
 pub mod change;
 pub mod conversation;
@@ -18,6 +19,7 @@ pub mod fleet;
 mod hosting;
 pub mod idle;
 pub mod knowledge;
+mod last_loss;
 #[cfg(feature = "server")]
 pub mod machine;
 pub mod manifest;

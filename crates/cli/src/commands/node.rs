@@ -18,7 +18,7 @@ use crate::{
     commands::{
         agent::interrupt::{ready_agents, wait_moved},
         events::{self, Latest},
-        idle, port,
+        idle, last_loss, port,
     },
     lookup::{display_agent, list_nodes, node_name},
     output::{age, columns, last, print, short},
@@ -99,6 +99,11 @@ pub enum Node {
     },
     /// Show where the agents of a node would go if the node failed now
     PlanLoss {
+        /// Name or number of the node
+        node: String,
+    },
+    /// Show where the agents went when a node was last lost, and when they served again
+    LastLoss {
         /// Name or number of the node
         node: String,
     },
@@ -227,7 +232,10 @@ pub fn table(nodes: &[v1::Node], wide: bool) -> String {
         header.extend(["RUNTIMES", "VERSION", "AGE"]);
     }
     let rows = nodes.iter().map(|node| {
-        let schedulable = short(node.schedulable().as_str_name());
+        let schedulable = match &node.drain {
+            Some(drain) if drain.agents_left == 0 && drain.homes_left == 0 => "drained".into(),
+            _ => short(node.schedulable().as_str_name()),
+        };
         let mut state = short(node.state().as_str_name());
         if schedulable != "open" {
             state = format!("{state},{schedulable}");
@@ -548,6 +556,7 @@ async fn ask_cluster(global: &Global, command: Node) -> Result<ExitCode> {
         Node::Remove { node, dry_run } => remove(&client, &node, dry_run).await?,
         Node::MayStop { node, wait } => may_stop(&client, &node, wait).await?,
         Node::PlanLoss { node } => plan_loss(global, &client, &node).await?,
+        Node::LastLoss { node } => last_loss::run(global, &client, &node).await?,
         Node::Hold { node, seconds } => hold(&client, &node, seconds, request_id).await?,
         Node::Release { node } => release(&client, &node, request_id).await?,
         Node::ConfirmDead { node, i_have_powered_it_off } => {

@@ -55,6 +55,9 @@ pub enum Secret {
         /// Keep every byte, also a byte order mark and the line break after a single line
         #[arg(long)]
         exact: bool,
+        /// Replace the key of a route even if its provider refuses the new key
+        #[arg(long)]
+        allow_refused_key: bool,
         /// Largest number of agents that may be down at the same time [default: a tenth of the
         /// fleet]
         #[arg(long, value_name = "COUNT")]
@@ -275,12 +278,19 @@ async fn replace_key(global: &Global, client: &Client) -> Result<()> {
 pub async fn run(global: &Global, command: Secret) -> Result<ExitCode> {
     let client = client(global)?;
     match command {
-        Secret::Set { secret, exact, at_once, trial, follow } => {
+        Secret::Set { secret, exact, allow_refused_key, at_once, trial, follow } => {
             let name = parse(&secret)?;
             let (value, request_id) = (secret_value::read(&secret, exact)?, request_id());
             let voters = voters(global, &client).await?;
             let (at_once, trial_seconds) = (at_once.unwrap_or_default(), trial.seconds());
-            let request = SetSecretRequest { name, value, request_id, trial_seconds, at_once };
+            let request = SetSecretRequest {
+                name,
+                value,
+                request_id,
+                trial_seconds,
+                at_once,
+                allow_refused_key,
+            };
             let answer = call!(voters, SecretServiceClient::set_secret, request).await?;
             let shown = answer.secret.clone().unwrap_or_default();
             print(global.output, "SetSecretResponse", &answer, |_| {

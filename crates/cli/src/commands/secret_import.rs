@@ -32,6 +32,9 @@ pub struct ImportSecrets {
     /// Store only this variable; may be repeated
     #[arg(long, value_name = "VARIABLE")]
     only: Vec<String>,
+    /// Replace the key of a route even if its provider refuses the new key
+    #[arg(long)]
+    allow_refused_key: bool,
     /// Largest number of agents that may be down at the same time [default: a tenth of the fleet]
     #[arg(long, value_name = "COUNT")]
     at_once: Option<u32>,
@@ -90,8 +93,14 @@ pub async fn run(global: &Global, client: &Client, args: ImportSecrets) -> Resul
     for (name, (variable, value)) in secrets {
         let row = vec![display(&name), variable.clone(), described(&value)];
         uses.push(format!("{variable}: {}", last(&name)));
-        let request =
-            SetSecretRequest { name, value, request_id: request_id(), trial_seconds, at_once };
+        let request = SetSecretRequest {
+            name,
+            value,
+            request_id: request_id(),
+            trial_seconds,
+            at_once,
+            allow_refused_key: args.allow_refused_key,
+        };
         let answer = call!(voters, SecretServiceClient::set_secret, request).await;
         let answer = answer.inspect_err(|_| {
             eprintln!(

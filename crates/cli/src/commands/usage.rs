@@ -5,16 +5,13 @@ use std::{collections::BTreeMap, process::ExitCode};
 use anyhow::Result;
 use clap::Parser;
 pub(super) use fleet_client::lookup::tokens;
-use fleet_proto::csv::text_field;
-use fleet_proto::v1::{
-    AgentUsage, BudgetUsage, ListUsageRequest, ListUsageResponse, TokenCounts,
-    usage_service_client::UsageServiceClient,
-};
+use fleet_proto::bill::{Numbers, csv, details, fleet_of, numbers, sum};
+use fleet_proto::v1::{AgentUsage, BudgetUsage, ListUsageRequest, ListUsageResponse, TokenCounts};
 use fleet_types::{Day, Money, Month};
 
 use crate::{
     args::{Format, Global, seconds},
-    client::{call, client},
+    client::client,
     lookup::display_agent,
     output::{columns, last, number_of, print},
 };
@@ -62,35 +59,6 @@ fn since(text: &str) -> Result<Since, String> {
 
 const COUNTS: [&str; 8] =
     ["CALLS", "FAILED", "INPUT", "CACHED", "CACHE-WRITE", "OUTPUT", "ESTIMATED", "COST"];
-
-/// The names of [`Numbers`] in CSV.
-const CSV_COUNTS: &str = "calls,failed_calls,input_tokens,cache_read_tokens,cache_write_tokens,\
-    output_tokens,estimated_tokens,estimated_calls,unpriced_calls,cost";
-
-/// The figures of a line, in the order of [`CSV_COUNTS`]. No token is in two figures.
-type Numbers = [u64; 10];
-
-fn numbers(counts: Option<TokenCounts>) -> Numbers {
-    let counts: TokenCounts = counts.unwrap_or_default();
-    [
-        counts.calls,
-        counts.failed_calls,
-        counts.input_tokens.saturating_sub(counts.cache_write_tokens),
-        counts.cached_input_tokens,
-        counts.cache_write_tokens,
-        counts.output_tokens,
-        counts.estimated_tokens,
-        counts.calls_without_figures,
-        counts.calls.saturating_sub(counts.priced_calls),
-        counts.cost_nanos,
-    ]
-}
-
-fn sum<'a>(agents: impl IntoIterator<Item = &'a AgentUsage>) -> Numbers {
-    agents.into_iter().map(|it| numbers(it.total)).fold(Numbers::default(), |sums, own| {
-        std::array::from_fn(|at| sums[at].saturating_add(own[at]))
-    })
-}
 
 /// Returns a cost as the table of usage shows it.
 pub(super) fn cost(counts: TokenCounts) -> String {
@@ -178,22 +146,6 @@ fn other_budgets(all: &ListUsageResponse) -> String {
     }
 }
 
-fn fleet_of(agent: &AgentUsage) -> &str {
-    agent.name.split('/').nth(1).unwrap_or_default()
-}
-
-/// Returns the names and the figures of an agent's lines, by day or else by route and model.
-fn details(agent: &AgentUsage, by_day: bool) -> Vec<(Vec<&str>, Numbers)> {
-    match by_day {
-        true => agent.days.iter().map(|(day, it)| (vec![&**day], numbers(Some(*it)))).collect(),
-        false => agent
-            .models
-            .iter()
-            .map(|it| (vec![&*it.route, &*it.model], numbers(it.counts)))
-            .collect(),
-    }
-}
-
 fn detailed(agents: &[AgentUsage], by_day: bool) -> String {
     let rows = agents.iter().flat_map(|agent| {
         details(agent, by_day).into_iter().map(|(names, numbers)| {
@@ -204,29 +156,6 @@ fn detailed(agents: &[AgentUsage], by_day: bool) -> String {
     });
     let names: &[&str] = if by_day { &["AGENT", "DAY"] } else { &["AGENT", "ROUTE", "MODEL"] };
     columns(&[names, &COUNTS].concat(), rows)
-}
-
-fn csv(all: &ListUsageResponse, by_day: bool) -> String {
-    let names: &str = if by_day { "day" } else { "route,model" };
-    let mut lines: Vec<String> =
-        vec![format!("first_day,last_day,fleet,agent,{names},{CSV_COUNTS}")];
-    for agent in &all.agents {
-        for (names, [counts @ .., unpriced, cost]) in details(agent, by_day) {
-            let mut fields: Vec<String> = vec![all.first_day.clone(), all.last_day.clone()];
-            fields.extend([fleet_of(agent), last(&agent.name)].map(text_field));
-            fields.extend(
-                names.into_iter().map(|it| if by_day { it.into() } else { text_field(it) }),
-            );
-            fields.extend(counts.iter().chain([&unpriced]).map(u64::to_string));
-            fields.push(if cost == 0 && unpriced > 0 {
-                String::new()
-            } else {
-                Money(cost).to_string()
-            });
-            lines.push(fields.join(","));
-        }
-    }
-    lines.join("\n")
 }
 
 impl Usage {
@@ -257,21 +186,10 @@ impl Usage {
 /// Carries out `usage`.
 pub async fn run(global: &Global, args: Usage) -> Result<ExitCode> {
     let client = client(global)?;
-    let mut request: ListUsageRequest = args.request();
+    let request: ListUsageRequest = args.request();
     let is_csv: bool = global.output == Format::Csv;
     let is_bill: bool = is_csv || args.by_model || args.reprice || request.days == 0;
-    let mut all = ListUsageResponse::default();
-    loop {
-        let page = call!(client, UsageServiceClient::list_usage, request).await?;
-        all.agents.extend(page.agents);
-        all.budgets.extend(page.budgets);
-        all.first_day = page.first_day;
-        all.last_day = page.last_day;
-        request.page_token = page.next_page_token;
-        if request.page_token.is_empty() {
-            break;
-        }
-    }
+    let all: ListUsageResponse = fleet_client::lookup::list_usage(&client, request).await?;
     let table = |_| match (is_csv, args.by_day || args.by_model) {
         (true, _) => csv(&all, args.by_day),
         (false, true) => detailed(&all.agents, args.by_day),

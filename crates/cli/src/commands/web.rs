@@ -20,7 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::{
     args::Global,
     client::{chosen_context, client, context_path, known_nodes},
-    commands::agent::connect::browse,
+    commands::browser::browse,
 };
 
 /// Longest time for which the command waits for the cluster before it serves the page.
@@ -183,7 +183,7 @@ pub async fn run(global: &Global, args: Web) -> Result<ExitCode> {
             eprintln!("serving the page until Ctrl-C. This link logs in one browser:");
             println!("{link}");
             if !args.no_browser {
-                browse(&link);
+                browse(&link).await;
             }
             (tickets, vec![address.to_string(), format!("localhost:{}", address.port())])
         }

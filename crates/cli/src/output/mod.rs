@@ -2,6 +2,7 @@
 
 pub mod file;
 pub mod masked;
+pub mod scratch;
 pub use fleet_text::{
     escape,
     words::{amount, cores, duration, last, number_of, short, some_of},

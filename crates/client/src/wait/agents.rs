@@ -75,7 +75,10 @@ impl Look {
                 self.response.agent_count += 1;
                 return;
             }
-            Standing::OnTrial => (Rank::OnTrial, "its process is ready, and must stay so".into()),
+            Standing::OnTrial => {
+                let usual = || "its process is ready, and must stay so".into();
+                (Rank::OnTrial, super::bot::open_trial(agent).unwrap_or_else(usual))
+            }
             Standing::Waits(why) => (if is_new_exit { Rank::Exited } else { Rank::Waits }, why),
             Standing::Failed(why) => (Rank::Failed, why),
         };

@@ -19,13 +19,21 @@ use crate::lookup::display_agent;
 
 /// Time for which a provider or a chat service may fail before the wait does.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
-/// Time in which the condition follows a raised budget.
-const BUDGET_DELAY: Duration = Duration::from_secs(2);
+/// Time in which the condition follows a new key or a raised budget. The leader sends it within a
+/// second, and reads the node's report a second later. The rest is for a busy node.
+const REPORT_DELAY: Duration = Duration::from_secs(5);
 
 /// Returns whether a wait asks bots for more than a ready process.
 pub fn proves_bots(request: &WaitForAgentsRequest) -> bool {
     !request.ignore_logins
         && matches!(request.goal(), Goal::Unspecified | Goal::Ready | Goal::Serving)
+}
+
+/// Describes the step that the trial of a bot has reached; none unless a trial goes on.
+pub(super) fn open_trial(agent: &Agent) -> Option<String> {
+    let trial = agent.condition.as_ref()?.model_trial.as_ref()?;
+    let model: &str = &agent.spec.as_ref()?.model;
+    (trial.state() == Trial::Pending).then(|| format!("its trial with {model}: {}", trial.message))
 }
 
 /// Judges a bot that has been ready for some time; none if it is done, and for other agents.
@@ -42,7 +50,7 @@ pub(super) fn obstacle(
     };
     let with_status = || format!("{}; `fleet-cluster status` names the remedy", condition.message);
     if matches!(condition.reason(), Reason::BudgetSpent | Reason::PriceMissing) {
-        return fails_after(BUDGET_DELAY, with_status());
+        return fails_after(REPORT_DELAY, with_status());
     }
     if let Some(trial) = condition.model_trial.as_ref().filter(|it| it.state() != Trial::Answered) {
         let why = format!("no answer from its model {}: {}", spec.model, trial.message);
@@ -50,7 +58,7 @@ pub(super) fn obstacle(
             Trial::BotFailed => Some(Standing::Failed(trial.message.clone())),
             Trial::KeyRefused | Trial::ModelRefused => Some(Standing::Failed(why)),
             Trial::Unavailable => fails_after(OUTAGE_MAX, why),
-            _ => Some(Standing::Waits(why)),
+            _ => Some(Standing::Waits(open_trial(agent).unwrap_or(why))),
         };
     }
     let channel = |state| agent.channels.iter().find(|it| it.state() == state).map(|it| &it.name);
@@ -81,13 +89,31 @@ pub(super) fn lack_of_service(agent: &Agent, ready_for: Duration) -> Option<Stan
         Reason::ChannelNotLinked => return None,
         Reason::ProgramFailing | Reason::MessagesFailing => {
             let name = display_agent(&agent.name);
-            (BUDGET_DELAY, format!("a reply to `fleet-cluster agent send {name} TEXT` ends this"))
+            (REPORT_DELAY, format!("a reply to `fleet-cluster agent send {name} TEXT` ends this"))
         }
         Reason::BudgetSpent | Reason::PriceMissing | Reason::ModelFailing => {
-            (BUDGET_DELAY, status())
+            (REPORT_DELAY, status())
         }
         _ => (OUTAGE_MAX, status()),
     };
     let why = format!("{}; {advice}", condition.message);
     Some(if ready_for >= patience { Standing::Failed(why) } else { Standing::Waits(why) })
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_proto::v1::AgentCondition;
+
+    use super::*;
+
+    #[test]
+    fn a_wait_outlasts_the_report_about_a_replaced_key_or_budget() {
+        for reason in [Reason::ModelFailing, Reason::BudgetSpent] {
+            let condition = AgentCondition { reason: reason.into(), ..Default::default() };
+            let agent: Agent = Agent { condition: Some(condition), ..Agent::default() };
+            let after = |seconds: u64| lack_of_service(&agent, Duration::from_secs(seconds));
+            assert!(matches!(after(3), Some(Standing::Waits(_))));
+            assert!(matches!(after(5), Some(Standing::Failed(_))));
+        }
+    }
 }

@@ -131,7 +131,10 @@ fn working(
         return match request.skip_stopped {
             true => Standing::Skipped,
             false if agent.deleting => Standing::Failed("it is being deleted".into()),
-            false => Standing::Failed("its owner has stopped it".into()),
+            false => Standing::Failed(match &agent.condition {
+                Some(it) if it.reason() == Reason::Stopped => it.message.clone(),
+                _ => "its owner has stopped it".into(),
+            }),
         };
     }
     let (verdict, ready_for) = trial();

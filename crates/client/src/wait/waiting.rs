@@ -10,9 +10,11 @@ use tonic::Status;
 
 use super::{Verdict, Wait, agents::Agents, shorten};
 
-/// Addition to the pause for each awaited agent, so that a wait visits at most 5,000 agents a
-/// second.
+/// Addition to the pause for each awaited agent, so that the waits of one caller visit about 5,000
+/// agents a second.
 const PAUSE_PER_AGENT: Duration = Duration::from_micros(200);
+/// Longest pause that the other waits of its caller bring upon a wait.
+const SHARED_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Pause between two looks at a change or a purge, and in a wait that has lasted for long.
 const LONG_PAUSE: Duration = Duration::from_millis(250);
 /// Time after which a wait repeats its progress.
@@ -28,6 +30,11 @@ pub trait Source: Send + Sync {
 
     /// Returns the seconds since 1970.
     fn now_seconds(&self) -> u64;
+
+    /// Returns the number of the caller's open waits. An apply has one for each fleet.
+    fn open_waits(&self) -> u32 {
+        1
+    }
 
     /// Returns the resource names of the agents of a fleet.
     fn names(&self, parent: &str) -> impl Future<Output = Result<Vec<String>, Status>> + Send;
@@ -131,7 +138,8 @@ impl<S: Source> Waiting<S> {
             Subject::Agents(agents) => {
                 let response = agents.look(&self.source).await?;
                 pause = (self.began.elapsed() / 50).min(LONG_PAUSE).max(S::PAUSE);
-                pause += PAUSE_PER_AGENT * response.waiting_count;
+                let alone: Duration = PAUSE_PER_AGENT * response.waiting_count;
+                pause += (alone * self.source.open_waits()).min(SHARED_PAUSE_MAX).max(alone);
                 response
             }
             Subject::Change(request) => {
@@ -165,5 +173,62 @@ impl<S: Source> Waiting<S> {
                 return Ok(response);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+    use fleet_proto::v1::WaitForAgentsRequest;
+
+    use super::*;
+
+    /// A fleet of 100 agents that never start, for a caller with this number of waits.
+    struct Stuck(u32, AtomicU32);
+
+    impl Source for Stuck {
+        const PAUSE: Duration = Duration::from_millis(50);
+
+        fn now_seconds(&self) -> u64 {
+            0
+        }
+
+        fn open_waits(&self) -> u32 {
+            self.0
+        }
+
+        async fn names(&self, parent: &str) -> Result<Vec<String>, Status> {
+            Ok((0..100).map(|number| format!("{parent}/agents/a{number}")).collect())
+        }
+
+        async fn agents(&self, names: &[String], visit: &mut Visit<'_>) -> Result<(), Status> {
+            self.1.fetch_add(1, Relaxed);
+            names.iter().try_for_each(|name| visit(name, Some(&Agent::default())))
+        }
+
+        async fn change(&self, _: GetChangeRequest) -> Result<Option<Change>, Status> {
+            unreachable!("the wait is for agents")
+        }
+
+        async fn purge(&self, _: &str) -> Result<PurgeFleetResponse, Status> {
+            unreachable!("the wait is for agents")
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_waits_of_a_caller_share_their_visits_and_none_starves() {
+        let looks_in_ten_seconds = async |waits: u32| {
+            let agents = WaitForAgentsRequest { parent: "fleets/f".into(), ..Default::default() };
+            let source = Stuck(waits, AtomicU32::new(0));
+            let mut waiting = Waiting::begin(source, Wait::Agents(agents)).await.unwrap();
+            while waiting.began.elapsed() < Duration::from_secs(10) {
+                assert_eq!(waiting.next().await.unwrap().verdict(), Verdict::Waiting);
+            }
+            waiting.source.1.into_inner()
+        };
+        assert!(looks_in_ten_seconds(1).await > 60);
+        assert!(looks_in_ten_seconds(20).await * 20 * 100 <= 50_000);
+        assert!(looks_in_ten_seconds(256).await >= 5);
     }
 }

@@ -51,6 +51,14 @@ pub(super) fn certificates_ended() -> Status {
     status(Code::Unauthenticated, "CERTIFICATES_ENDED", why, &[])
 }
 
+/// Returns the refusal for a call with a certificate that a worker would have to vouch for.
+///
+/// The reason lets each client go on to its next node.
+pub(super) fn not_via_worker() -> Status {
+    let why = "a worker takes no call with a certificate: call a voter";
+    status(Code::Unavailable, "NOT_LEADER", why, &[("role", "worker")])
+}
+
 /// Returns the refusal for a call that the holder of a certificate, or of none, may not make.
 pub(super) fn refusal(holder: Option<&Holder>) -> Status {
     if holder.is_some() {
@@ -72,13 +80,10 @@ pub(super) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// Returns whether the calling node may speak for others.
+    /// Returns whether the calling node may speak for others. A worker may not, because root there
+    /// would then be an admin.
     pub(super) fn is_from_trusted_node(&self) -> bool {
-        match self.holder {
-            Some(Holder::Voter(_)) => true,
-            Some(Holder::Node(_)) => !self.has_ended,
-            Some(Holder::Admin | Holder::Root(_)) | None => false,
-        }
+        matches!(self.holder, Some(Holder::Voter(_)))
     }
 
     /// Returns the sender of a call on the listener of the public API, or the refusal.
@@ -131,16 +136,16 @@ impl Call<'_> {
             return Ok(Admitted::ModelRoute(node));
         }
         if !self.is_from_trusted_node() {
-            return if is_connection { Ok(Admitted::Webhook) } else { Err(certificates_ended()) };
+            return if is_connection { Ok(Admitted::Webhook) } else { Err(not_via_worker()) };
         }
         if self.method.answerer == Answerer::CalledNode {
             return Ok(Admitted::Node(node));
         }
         let name = self.headers.get(CALLER_HEADER).and_then(|value| value.to_str().ok());
         let root = name.and_then(|name| name.strip_prefix("root@")?.parse().ok());
-        match (root, self.holder) {
-            (Some(name), Some(Holder::Voter(_))) => Ok(Admitted::Known(Caller::Root(name))),
-            _ => self.admit_certificate(),
+        match root {
+            Some(name) => Ok(Admitted::Known(Caller::Root(name))),
+            None => self.admit_certificate(),
         }
     }
 }
@@ -179,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_speaks_only_for_itself_once_the_certificates_are_ended() {
+    fn a_worker_speaks_only_for_itself() {
         let forwarded = [(HOPS_HEADER, "1"), (CALLER_HEADER, "root@n1")];
         let own = [
             "OpenConnection",
@@ -189,6 +194,7 @@ mod tests {
             "Sync",
             "ConfirmCopies",
             "UpdateCopy",
+            "FetchBuild",
             "CheckPath",
             "StoreRequest",
             "ReportFailures",
@@ -216,7 +222,7 @@ mod tests {
             "StoreLists",
         ];
         assert_eq!(admitted(Some(Holder::Node(NodeId(4))), &forwarded, true), own);
-        assert_eq!(admitted(Some(Holder::Node(NodeId(4))), &forwarded, false).len(), METHODS.len());
+        assert_eq!(admitted(Some(Holder::Node(NodeId(4))), &forwarded, false), own);
         assert_eq!(admitted(Some(Holder::Voter(NodeId(1))), &forwarded, true).len(), METHODS.len());
         assert!(!admitted(Some(Holder::Voter(NodeId(1))), &[], false).contains(&"ListNodes"));
     }

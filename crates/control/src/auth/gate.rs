@@ -8,6 +8,7 @@
 //!
 //! Only voters check tokens. A worker passes every call with a token on to a voter, and a voter
 //! reaches the node of an agent with its own certificate, so that no token travels to a worker.
+//! A certificate cannot be passed on, and no node takes a worker's word, so a worker refuses it.
 
 use std::{
     collections::HashMap,
@@ -269,9 +270,8 @@ impl Gate {
             method,
             holder: holder.as_ref(),
             headers: request.headers(),
-            // Consensus calls often, and voters are trusted either way.
-            has_ended: !(self.admits == Admits::Nodes && matches!(holder, Some(Holder::Voter(_))))
-                && self.have_certificates_ended(),
+            // Consensus calls often, and its port takes no certificate of an operator anyway.
+            has_ended: self.admits == Admits::Operators && self.have_certificates_ended(),
         };
         match (self.admits, node) {
             (Admits::Operators, _) => call.admit(),
@@ -356,10 +356,11 @@ impl Gate {
         serve: Serve,
     ) -> Result<Response<Body>, Status> {
         Rights::of(request.uri().path()).check_role(&caller)?;
-        if self.raft.is_none() && self.have_certificates_ended() {
-            return Err(unavailable("NOT_LEADER", "a worker cannot speak for root: call a voter"));
+        let next: Option<(Arc<Forwarder>, Destination)> = self.next(&request)?;
+        if self.raft.is_none() {
+            return Err(admission::not_via_worker());
         }
-        let Some((forwarder, destination)) = self.next(&request)? else {
+        let Some((forwarder, destination)) = next else {
             return self.serve(caller, request, serve).await;
         };
         let name = HeaderValue::try_from(caller.name()).expect("names are ASCII");
@@ -391,7 +392,7 @@ impl Gate {
             }
             Admitted::Webhook => {
                 if connection_start(&mut request).await?.public_path.is_empty() {
-                    return Err(admission::certificates_ended());
+                    return Err(admission::not_via_worker());
                 }
                 Ok(serve(request).await)
             }
@@ -532,9 +533,7 @@ mod tests {
         let before = turn();
         let own: Serve = Box::new(|_| std::future::ready(Response::new(Body::empty())).boxed());
         let request = Request::builder().uri(LIST).body(Body::empty()).unwrap();
-        let mut call = Arc::new(gate.clone())
-            .answer(Admitted::Known(Caller::Certificate), request, own)
-            .boxed();
+        let mut call = Arc::new(gate.clone()).answer(Admitted::Anonymous, request, own).boxed();
         assert!(futures::poll!(&mut call).is_pending());
         assert_eq!(turn(), before);
         drop(call);

@@ -155,6 +155,7 @@ const RIGHTS: &[(&str, Roles, Scope)] = &[
     ("NodeService/ListNodes", READ, Listed),
     ("NodeService/ListNodePorts", READ, Cluster),
     ("NodeService/PlanNodeLoss", READ, Cluster),
+    ("NodeService/GetLastLoss", READ, Cluster),
     ("NodeService/CordonNode", OPERATE, Cluster),
     ("NodeService/UncordonNode", OPERATE, Cluster),
     ("NodeService/DrainNode", OPERATE, Cluster),

@@ -26,6 +26,11 @@ pub fn erasure_key(key: &[u8; 32], fleet: &fleet_types::FleetName) -> [u8; 32] {
     derive(key, &format!("erased guests\0{fleet}"))
 }
 
+/// Returns the key that encrypts a result in its HOME. `revision` is that of the attempt's start.
+pub(crate) fn result_key(key: &[u8; 32], task: u64, revision: u64) -> Vec<u8> {
+    derive(key, &format!("result of a task\0{task}\0{revision}")).to_vec()
+}
+
 /// Returns the keyed hash of a guest's id, which the tunings of the gateways compute, too.
 ///
 /// Case and plus signs do not count, because the gateways accept several spellings of an id.

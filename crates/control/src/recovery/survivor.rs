@@ -76,7 +76,7 @@ impl Survivor {
         if others.is_empty() {
             return Err(RecoveryError::Alone(self.me.name.to_string()));
         }
-        // After `access end-certificates`, nodes tell their position only to voters.
+        // Nodes tell their position only to voters.
         let identity = self.data.authority(&self.me.cluster)?.issue_voter(self.me.node);
         let identity = identity.map_err(RecoveryError::Keys)?;
         let mut all = nodes_of(&self.saved);

@@ -59,6 +59,8 @@ pub(crate) struct Index {
     pub(crate) open: NodeSet,
     /// Open nodes that cannot run strict agents.
     pub(crate) unfit: NodeSet,
+    /// Open nodes that cannot confine the commands of guests.
+    without_sandbox: NodeSet,
     /// Open nodes that are short of disk, sick or on probation. Only plans read this set.
     pub(crate) avoided: NodeSet,
     /// Open nodes that fail some agents. Only plans read this set.
@@ -79,6 +81,8 @@ pub(crate) struct Index {
     pub(crate) fenced: BTreeSet<NodeId>,
     /// Registered nodes by their labels.
     pub(crate) label_index: LabelIndex,
+    /// The agent of each host name. Commands let no two agents have the same name.
+    pub(crate) host_names: BTreeMap<String, AgentId>,
 }
 
 impl Index {
@@ -145,6 +149,9 @@ impl Index {
         if constraints.strict {
             nodes.subtract(&self.unfit);
         }
+        if constraints.sandbox {
+            nodes.subtract(&self.without_sandbox);
+        }
         nodes
     }
 
@@ -174,18 +181,22 @@ impl Index {
     /// Adds a new agent without a placement.
     pub(crate) fn add_agent(
         &mut self,
-        fleet: &FleetName,
+        id: &AgentId,
         spec: &AgentSpec,
         nodes: &BTreeMap<NodeId, Node>,
     ) {
-        self.totals.add_agent(fleet, spec);
-        self.distribution.add(fleet, spec, &self.label_index, nodes);
+        self.totals.add_agent(&id.fleet, spec);
+        self.distribution.add(&id.fleet, spec, &self.label_index, nodes);
+        self.host_names.extend(spec.host_names.iter().map(|(name, _)| (name.clone(), id.clone())));
     }
 
     /// Removes an agent without a placement.
     pub(crate) fn remove_agent(&mut self, fleet: &FleetName, spec: &AgentSpec) {
         self.totals.remove_agent(fleet, spec);
         self.distribution.remove(fleet, spec);
+        for (name, _) in &spec.host_names {
+            self.host_names.remove(name);
+        }
     }
 
     /// Adds or updates a node. `before` is its previous record.
@@ -240,6 +251,9 @@ impl Index {
             if !report.unfit.is_empty() {
                 self.unfit.insert(position);
             }
+            if !report.confines_guests() {
+                self.without_sandbox.insert(position);
+            }
             self.refresh_load(node.id);
         } else {
             self.closed.insert(node.id);
@@ -253,6 +267,7 @@ impl Index {
         }
         self.open.remove(position);
         self.unfit.remove(position);
+        self.without_sandbox.remove(position);
         self.avoided.remove(position);
         self.restricted.remove(position);
         for (name, version) in report.all_runtimes() {
@@ -334,6 +349,7 @@ impl Index {
         self.label_index.forget(position);
         self.distribution.forget(position);
         self.unfit.forget(position);
+        self.without_sandbox.forget(position);
         self.avoided.forget(position);
         self.restricted.forget(position);
         self.open.forget(position);

@@ -18,13 +18,13 @@ pub use agents::{
         Placement, Predecessor,
     },
     fleet::{Fleet, Wants},
-    setup::Setup,
-    troubles::{Failure, KeeperSetback, Search, Symptom, Troubles},
+    setup::{Build, Setup},
+    troubles::{Crashes, Failure, KeeperSetback, Search, Symptom, Troubles},
 };
 pub(crate) use cluster::event::EventGroup;
 pub use cluster::{
     audit::{AuditEntry, AuditNote, fleet_in},
-    event::{Cause, Event, EventKind, NodeNews, Outage, RoleCause},
+    event::{AgentOrder, Cause, Event, EventKind, NodeNews, Outage, RoleCause},
     grant::{Grant, GrantRole, Right},
     health::{AgentKind, Ban, BanCount, Condition, ConditionKind, Health, Phase, Standing},
     node::{

@@ -6,7 +6,7 @@ use alloc::{
 };
 use core::fmt;
 
-use fleet_types::FleetName;
+use fleet_types::{AgentName, FleetName};
 
 use super::{Kind, Rejection};
 
@@ -39,6 +39,8 @@ pub enum FleetRejection {
     PlainRoute(String),
     /// An agent would get this key of a route.
     KeyExposed(String),
+    /// Another agent has this host name. The agent is named if it belongs to the same fleet.
+    HostNameTaken(String, Option<AgentName>),
     /// The fleet is being purged.
     Purging,
     /// The name has remains of a deleted fleet.
@@ -53,6 +55,15 @@ pub enum FleetRejection {
     ChangeInTheWay(u64),
     /// An owner may not make this edit, which is given in words.
     EditRefused(&'static str),
+}
+
+fn taken(name: &str, fleet: &FleetName, holder: Option<&AgentName>) -> String {
+    let holder: String =
+        holder.map_or("an agent of another fleet".into(), |it| format!("agent {fleet}/{it}"));
+    format!(
+        "{name} is in the `host_names` of {holder}, and a name leads to only one agent: choose \
+         another name, or first remove it there and let that change finish"
+    )
 }
 
 impl FleetRejection {
@@ -74,6 +85,7 @@ impl FleetRejection {
             Self::BeyondGrant(_) => (Kind::PermissionDenied, "BEYOND_GRANT"),
             Self::PlainRoute(_) => (Kind::PermissionDenied, "NOT_ALLOWED"),
             Self::KeyExposed(_) => (Kind::FailedPrecondition, "BOUND_KEY_EXPOSED"),
+            Self::HostNameTaken(..) => (Kind::FailedPrecondition, "HOST_NAME_TAKEN"),
             Self::Overtaken => (Kind::Aborted, "APPLY_OVERTAKEN"),
             Self::Purging => (Kind::FailedPrecondition, "FLEET_PURGING"),
             Self::HasRemains => (Kind::FailedPrecondition, "FLEET_HAS_REMAINS"),
@@ -111,6 +123,7 @@ impl FleetRejection {
                 "the secret {key} is or was the key of a route, so the bounds of fleet {fleet} \
                  keep it from agents: take {key} out of `secrets`, and let that change finish"
             ),
+            Self::HostNameTaken(name, holder) => taken(name, fleet, holder.as_ref()),
             Self::Overtaken => format!(
                 "this apply has stopped, because another manifest was applied to fleet {fleet} \
                  meanwhile, or the fleet was deleted; apply again only if this file is the newer one"

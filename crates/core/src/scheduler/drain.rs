@@ -50,6 +50,7 @@ fn are_alike(one: &Agent, other: &Agent) -> bool {
         && one.spec.runtime == other.spec.runtime
         && one.spec.command == other.spec.command
         && one.spec.setup == other.spec.setup
+        && one.spec.build == other.spec.build
 }
 
 /// Counts the agents that have just left a node quickly, with one example of each kind.

@@ -65,6 +65,8 @@ pub enum Obstacle {
     NoRuntime,
     /// The agent is strict, and the node cannot stop agents in time.
     Unfit,
+    /// The bot has a sandbox, and the node cannot confine commands.
+    NoSandbox,
     /// The node has a condition that keeps all agents from serving.
     Sick,
     /// The node already has an anti-affine agent of the same fleet.
@@ -82,7 +84,11 @@ impl Obstacle {
             Self::NoRoom(_) => 2,
             Self::NotUp(_) | Self::Sick => 3,
             Self::NoLabels => 4,
-            Self::OldRuntime | Self::NoVersion | Self::NoRuntime | Self::Unfit => 5,
+            Self::OldRuntime
+            | Self::NoVersion
+            | Self::NoRuntime
+            | Self::Unfit
+            | Self::NoSandbox => 5,
             Self::NotApart => 6,
         }
     }
@@ -93,7 +99,8 @@ pub fn explain(state: &State, agent: &Agent) -> Vec<(NodeId, Verdict)> {
     state.nodes().values().map(|node| (node.id, verdict(state, agent, node))).collect()
 }
 
-fn verdict(state: &State, agent: &Agent, node: &Node) -> Verdict {
+/// Returns the relation of one node to an agent.
+pub fn verdict(state: &State, agent: &Agent, node: &Node) -> Verdict {
     let load = state.room(node.id).map_or(0, |room| room.load());
     let agents = state.placed_on(node.id).len();
     if agent.placement.as_ref().is_some_and(|placement| placement.node == node.id) {
@@ -138,6 +145,7 @@ fn obstacles(state: &State, agent: &Agent, node: &Node) -> Vec<Obstacle> {
         PendingReason::OldRuntime => Some(Obstacle::OldRuntime),
         PendingReason::NoVersion => Some(Obstacle::NoVersion),
         PendingReason::NoFitNode => Some(Obstacle::Unfit),
+        PendingReason::NoSandbox => Some(Obstacle::NoSandbox),
         _ => None,
     }));
     if placing::is_too_close(state, node.id, &agent.id.fleet, &agent.spec) {

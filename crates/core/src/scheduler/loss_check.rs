@@ -140,6 +140,7 @@ impl Drafted {
             && one.wants == two.wants
             && one.stops_when_idle() == two.stops_when_idle()
             && one.class == two.class
+            && one.has_sandbox() == two.has_sandbox()
     }
 }
 

@@ -80,6 +80,7 @@ struct Kind {
     ports: u16,
     wants: Wants,
     class: AgentClass,
+    has_sandbox: bool,
     size: Amounts,
     order: Order,
     /// Nodes that match these agents.
@@ -104,6 +105,7 @@ impl Kind {
             && self.size == needed(spec)
             && self.order == Order::of(spec)
             && self.class == spec.class
+            && self.has_sandbox == spec.has_sandbox()
     }
 }
 
@@ -379,6 +381,7 @@ impl<'a> Planner<'a> {
             ports: spec.ports,
             wants: spec.wants.clone(),
             class: spec.class,
+            has_sandbox: spec.has_sandbox(),
             size: needed(spec),
             order: Order::of(spec),
             nodes: self.eligible(spec),

@@ -40,7 +40,7 @@ impl State {
         self.index.remove_agent(&id.fleet, &agent.spec);
         agent.spec = spec;
         agent.revision = now.revision;
-        self.index.add_agent(&id.fleet, &agent.spec, &self.tables.nodes);
+        self.index.add_agent(id, &agent.spec, &self.tables.nodes);
         if let Some((node, placement)) = node.zip(placement.as_ref()) {
             if let Some(room) = self.index.rooms.get_mut(&node.id) {
                 room.own(&agent.spec, placement.block);

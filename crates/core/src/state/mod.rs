@@ -130,7 +130,7 @@ impl State {
             state.index.put_node(None, node, &policy);
         }
         for agent in state.tables.agents.values() {
-            state.index.add_agent(&agent.id.fleet, &agent.spec, &state.tables.nodes);
+            state.index.add_agent(&agent.id, &agent.spec, &state.tables.nodes);
             let Some(placement) = &agent.placement else {
                 state.index.unplaced.insert(agent.id.clone());
                 continue;

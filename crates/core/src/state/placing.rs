@@ -108,12 +108,16 @@ pub fn why_pending(state: &State, fleet: &FleetName, spec: &AgentSpec) -> Pendin
         return obstacle(state, node, fleet, spec).unwrap_or(PendingReason::RoomKept);
     }
     let any_fitness = NodeConstraints { strict: false, ..constraints };
-    let any_exact = NodeConstraints { exact: None, ..any_fitness };
+    let any_kernel = NodeConstraints { sandbox: false, ..any_fitness };
+    let any_exact = NodeConstraints { exact: None, ..any_kernel };
     let any_version = NodeConstraints { version: None, ..any_exact };
     let minds_fitness = constraints.strict && !index.unfit.is_empty();
     match () {
         () if !eligible.is_empty() => PendingReason::NotApart,
         () if minds_fitness && !index.eligible(any_fitness).is_empty() => PendingReason::NoFitNode,
+        () if constraints.sandbox && !index.eligible(any_kernel).is_empty() => {
+            PendingReason::NoSandbox
+        }
         () if constraints.exact.is_some() && !index.eligible(any_exact).is_empty() => {
             PendingReason::NoVersion
         }
@@ -144,7 +148,7 @@ impl State {
     /// Stores a new agent and places it on `node`. If the node cannot take it, the agent waits with
     /// the reason.
     pub(crate) fn add_agent(&mut self, mut agent: Agent, node: Option<NodeId>, now: Moment) {
-        self.index.add_agent(&agent.id.fleet, &agent.spec, &self.tables.nodes);
+        self.index.add_agent(&agent.id, &agent.spec, &self.tables.nodes);
         match self.settle(&mut agent, node, now) {
             Ok((node, what)) => {
                 self.record_event(now, Some(node), Some(agent.id.clone()), what);

@@ -1,6 +1,8 @@
 //! Keeps the settings of the cluster's domain.
 
-use fleet_types::Timestamp;
+use alloc::{collections::BTreeMap, string::String};
+
+use fleet_types::{AgentId, Timestamp};
 
 use crate::{
     model::{LoginSession, SitePart, SiteValue},
@@ -11,6 +13,16 @@ impl State {
     /// Returns a part of the domain's settings.
     pub fn site(&self, part: SitePart) -> Option<&SiteValue> {
         self.tables.site.get(&part)
+    }
+
+    /// Returns all parts of the domain's settings.
+    pub fn site_parts(&self) -> impl Iterator<Item = &SiteValue> {
+        self.tables.site.values()
+    }
+
+    /// Returns the host names that agents have now, each with its agent.
+    pub fn host_names(&self) -> &BTreeMap<String, AgentId> {
+        &self.index.host_names
     }
 
     /// Returns whether a session still counts at the time `now`.

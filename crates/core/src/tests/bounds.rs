@@ -10,7 +10,8 @@ use proptest::{
 
 use super::{
     fixtures::{command, fleet, with_nodes},
-    steps::{Step, change_of_agents, pick, plain_fleet, propose, secret_name},
+    random_steps::Step,
+    steps::{change_of_agents, pick, plain_fleet, propose, secret_name},
 };
 use crate::{
     commands::{ConfirmFleetPurged, ContinuePurge, PurgeFleet, RecordUsage},
@@ -39,6 +40,7 @@ fn models(size: u8) -> Models {
         network: NETWORKS[usize::from(size)],
         allowed_hosts: None,
         waiting_tasks: 2,
+        host_names: Vec::new(),
     };
     let route = ModelRoute {
         api: ModelApi::OpenAi,

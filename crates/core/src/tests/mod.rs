@@ -1,7 +1,8 @@
 //! Tests that need more than one folder.
 //!
 //! `fixtures.rs` builds clusters, agents and commands. `naive_planner.rs` is the reference for the
-//! planner. `properties.rs` runs random histories, which consist of the steps in `steps.rs`.
+//! planner. `properties.rs` runs random histories, with the steps of `random_steps.rs`.
+//! `steps.rs` turns each step into a command.
 
 mod balance;
 mod bounds;
@@ -26,11 +27,13 @@ mod old_settings;
 pub(crate) mod placement;
 pub(crate) mod properties;
 mod protections;
+mod random_steps;
 pub(crate) mod rebalance;
 mod recovery;
 pub(crate) mod refusals;
 pub(crate) mod requests;
 mod resting;
+mod sandboxes;
 mod secrets;
 mod shares;
 pub(crate) mod small_agents;

@@ -224,7 +224,8 @@ fn a_setback_outlasts_its_leader_and_no_wrong_clock_prolongs_it() {
     let World { mut state, nodes, .. } = World::new(&["a", "", ""]);
     let mut ways = Ways::default();
     ways.add_setback(&id('a'), nodes[1], NOW.plus_ms(86_400_000));
-    let troubles = model::Troubles { failure: None, setbacks: ways.setbacks[&id('a')].clone() };
+    let troubles =
+        model::Troubles { setbacks: ways.setbacks[&id('a')].clone(), ..Default::default() };
     let uid = state.agents()[&id('a')].uid;
     let notes = vec![commands::TroubleNote { agent: id('a'), uid, passed: None, troubles }];
     let note = Operation::NoteTroubles(commands::NoteTroubles { notes });

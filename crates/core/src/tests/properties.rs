@@ -28,7 +28,8 @@ use crate::{
     tests::{
         fixtures::{NOW, address, command, fleet, init, report, spec, with_nodes},
         naive_planner::naive,
-        steps::{Step, pick, propose, step},
+        random_steps::{Step, step},
+        steps::{pick, propose},
     },
     *,
 };

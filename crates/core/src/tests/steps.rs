@@ -1,14 +1,14 @@
-//! The steps of random histories, and the commands that a leader would propose for them.
-//!
-//! Every command needs a step. `properties.rs` fails if a command never takes effect.
+//! The commands that a leader would propose for the steps of a random history.
 
 use fleet_types::{
     AgentClass, AgentId, AgentName, Day, Epoch, Generation, Labels, RequestId, Revision,
     SecretName, Timestamp, TokenId,
 };
-use proptest::prelude::*;
 
-use super::fixed_hosts::{next_commands, steer_latest};
+use super::{
+    fixed_hosts::{next_commands, steer_latest},
+    random_steps::Step,
+};
 use crate::{
     commands::{
         CreateGrant, CreateNotifier, DeleteNotifier, EndCertificates, NoteBackupRun, RecordAccess,
@@ -22,184 +22,6 @@ use crate::{
     tests::fixtures::{NOW, address, command, drains, fleet, report, spec},
     *,
 };
-
-/// Step of a random history. Numbers are taken modulo the number of existing things.
-#[derive(Clone, Debug)]
-pub(super) enum Step {
-    Token { uses: u32 },
-    Admit { token: usize, name: u8 },
-    Register { node: usize, ports: u16 },
-    Fence { node: usize, stale: bool },
-    Schedule { node: usize, schedulable: u8 },
-    Moves { rule: u8, percent: u8 },
-    Hold { node: usize, change: u8 },
-    RemoveNode { node: usize },
-    Fleet { name: u8 },
-    DeleteFleet { name: u8 },
-    Agents { fleet: u8, first: u8, count: u8, order: u32, key: Option<u8> },
-    Desired { agent: usize, run: bool },
-    Restart { agent: usize },
-    Delete { agent: usize },
-    DeleteSome { first: usize, count: usize },
-    All { new: u8, old: u8, count: u8, order: u32 },
-    Place,
-    Confirm { agent: usize, stale: bool },
-    Leave { agent: usize, to: usize },
-    Drains,
-    Rebalance,
-    Quarantine { agent: usize },
-    Release { node: usize },
-    Park { agent: usize },
-    ComeAgain { agent: usize, ended: u64 },
-    Policy { memory: u16, voters: u8 },
-    SetRole { node: usize, voter: bool },
-    Versions { agent: usize, newest: u8 },
-    Revoke { token: usize },
-    Address { node: usize, to: u64 },
-    Backup { taken: u64 },
-    BackupTarget { is_on: bool },
-    BackupRequest,
-    BackupRun { is_complete: bool },
-    RunsTwice { agent: usize, start: u32 },
-    AcceptHome { agent: usize },
-    ReplaceHome { agent: usize },
-    AwaitHome { agent: usize },
-    LoseHome { agent: usize },
-    ShutDown { agent: usize },
-    Health { node: usize, is_closed: bool },
-    Ban { node: usize, agent: usize },
-    Writes { agent: usize },
-    Troubles { node: usize, agent: usize },
-    List { agent: usize, keeper: Option<usize>, stamp: u8 },
-    NewerState { agent: usize, node: usize, is_loss: bool },
-    RevokeLease { node: usize },
-    Claim { agent: usize },
-    Erasure { agent: usize },
-    Protection { agent: usize, is_lifted: bool },
-    Purge { agent: usize },
-    Purged { purge: usize },
-    PlaceWithHome { agent: usize, source: usize },
-    Secret { fleet: usize, name: u8, stale: bool },
-    Reseal,
-    DeleteSecret { secret: usize },
-    Bundle { fleet: u8, content: u8 },
-    Change { fleet: usize, config: u8, secrets: u8, agents: usize },
-    Roll { fleet: usize, fails: bool },
-    Steer { fleet: usize, step: u8 },
-    Grant { name: u8, ttl_ms: u64 },
-    RevokeGrant { name: u8 },
-    ConfirmGrant { name: u8 },
-    EndCertificates,
-    SeparateFleets { is_on: bool },
-    Compatibility(Option<bool>),
-    Access { agent: usize },
-    Usage { agent: usize, run: u64, input: u64 },
-    Notifier { name: u8, change: u8 },
-    Site(u8),
-    Webhook { agent: usize, change: u8 },
-    Outage { length_ms: u64 },
-    News { node: usize },
-    Task { kind: u8, which: usize },
-    PurgeFleet { name: u8 },
-    Hosting { kind: u8, which: usize },
-}
-
-#[expect(clippy::too_many_lines, reason = "one line a kind of step")]
-pub(super) fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![
-        1 => (1_u32..4).prop_map(|uses| Step::Token { uses }),
-        2 => (any::<usize>(), 0_u8..8).prop_map(|(token, name)| Step::Admit { token, name }),
-        4 => (any::<usize>(), prop_oneof![Just(63_u16), Just(255), 0_u16..300])
-            .prop_map(|(node, ports)| Step::Register { node, ports }),
-        2 => (any::<usize>(), any::<bool>()).prop_map(|(node, stale)| Step::Fence { node, stale }),
-        2 => (any::<usize>(), 0_u8..3)
-            .prop_map(|(node, schedulable)| Step::Schedule { node, schedulable }),
-        1 => (0_u8..3, 0_u8..=101).prop_map(|(rule, percent)| Step::Moves { rule, percent }),
-        1 => (any::<usize>(), 0_u8..3).prop_map(|(node, change)| Step::Hold { node, change }),
-        1 => any::<usize>().prop_map(|node| Step::RemoveNode { node }),
-        1 => (0_u8..3).prop_map(|name| Step::Fleet { name }),
-        1 => (0_u8..3).prop_map(|name| Step::DeleteFleet { name }),
-        6 => (0_u8..3, 0_u8..30, 0_u8..6, 0_u32..8, proptest::option::of(0_u8..4)).prop_map(
-            |(fleet, first, count, order, key)| Step::Agents { fleet, first, count, order, key }),
-        2 => (any::<usize>(), any::<bool>()).prop_map(|(agent, run)| Step::Desired { agent, run }),
-        1 => any::<usize>().prop_map(|agent| Step::Restart { agent }),
-        3 => any::<usize>().prop_map(|agent| Step::Delete { agent }),
-        1 => (any::<usize>(), 0_usize..5)
-            .prop_map(|(first, count)| Step::DeleteSome { first, count }),
-        2 => (0_u8..4, 0_u8..4, 0_u8..4, 0_u32..8)
-            .prop_map(|(new, old, count, order)| Step::All { new, old, count, order }),
-        2 => Just(Step::Place),
-        4 => (any::<usize>(), any::<bool>())
-            .prop_map(|(agent, stale)| Step::Confirm { agent, stale }),
-        1 => (any::<usize>(), any::<usize>()).prop_map(|(agent, to)| Step::Leave { agent, to }),
-        2 => Just(Step::Drains),
-        2 => Just(Step::Rebalance),
-        2 => any::<usize>().prop_map(|agent| Step::Quarantine { agent }),
-        4 => any::<usize>().prop_map(|node| Step::Release { node }),
-        2 => any::<usize>().prop_map(|agent| Step::Park { agent }),
-        2 => (any::<usize>(), 1_u64..4).prop_map(|(agent, ended)| Step::ComeAgain { agent, ended }),
-        1 => (0_u16..300, 2_u8..5).prop_map(|(memory, voters)| Step::Policy { memory, voters }),
-        1 => (any::<usize>(), any::<bool>())
-            .prop_map(|(node, voter)| Step::SetRole { node, voter }),
-        2 => (any::<usize>(), 0_u8..4)
-            .prop_map(|(agent, newest)| Step::Versions { agent, newest }),
-        1 => any::<usize>().prop_map(|token| Step::Revoke { token }),
-        1 => (any::<usize>(), 0_u64..12).prop_map(|(node, to)| Step::Address { node, to }),
-        1 => (0..2 * NOW.0).prop_map(|taken| Step::Backup { taken }),
-        2 => any::<bool>().prop_map(|is_on| Step::BackupTarget { is_on }),
-        1 => Just(Step::BackupRequest),
-        1 => any::<bool>().prop_map(|is_complete| Step::BackupRun { is_complete }),
-        1 => (any::<usize>(), 1_u32..3).prop_map(|(agent, start)| Step::RunsTwice { agent, start }),
-        1 => any::<usize>().prop_map(|agent| Step::AcceptHome { agent }),
-        2 => any::<usize>().prop_map(|agent| Step::ReplaceHome { agent }),
-        1 => any::<usize>().prop_map(|agent| Step::AwaitHome { agent }),
-        1 => any::<usize>().prop_map(|agent| Step::LoseHome { agent }),
-        1 => any::<usize>().prop_map(|agent| Step::ShutDown { agent }),
-        1 => any::<(usize, bool)>().prop_map(|(node, is_closed)| Step::Health { node, is_closed }),
-        1 => any::<(usize, usize)>().prop_map(|(node, agent)| Step::Ban { node, agent }),
-        1 => any::<usize>().prop_map(|agent| Step::Writes { agent }),
-        1 => any::<(usize, usize)>().prop_map(|(node, agent)| Step::Troubles { node, agent }),
-        1 => any::<(usize, Option<usize>, u8)>()
-            .prop_map(|(agent, keeper, stamp)| Step::List { agent, keeper, stamp }),
-        1 => any::<(usize, usize, bool)>()
-            .prop_map(|(agent, node, is_loss)| Step::NewerState { agent, node, is_loss }),
-        1 => any::<usize>().prop_map(|node| Step::RevokeLease { node }),
-        1 => any::<usize>().prop_map(|agent| Step::Claim { agent }),
-        1 => any::<usize>().prop_map(|agent| Step::Erasure { agent }),
-        1 => any::<(usize, bool)>()
-            .prop_map(|(agent, is_lifted)| Step::Protection { agent, is_lifted }),
-        1 => any::<usize>().prop_map(|agent| Step::Purge { agent }),
-        2 => any::<usize>().prop_map(|purge| Step::Purged { purge }),
-        1 => (any::<usize>(), any::<usize>())
-            .prop_map(|(agent, source)| Step::PlaceWithHome { agent, source }),
-        3 => (any::<usize>(), 0_u8..2, prop::bool::weighted(0.2))
-            .prop_map(|(fleet, name, stale)| Step::Secret { fleet, name, stale }),
-        1 => (0_u8..3, 0_u8..3).prop_map(|(fleet, content)| Step::Bundle { fleet, content }),
-        1 => Just(Step::Reseal),
-        1 => any::<usize>().prop_map(|secret| Step::DeleteSecret { secret }),
-        4 => (any::<usize>(), 0_u8..3, 0_u8..3, 0_usize..4)
-            .prop_map(|(fleet, config, secrets, agents)| {
-                Step::Change { fleet, config, secrets, agents }
-            }),
-        8 => (any::<usize>(), prop::bool::weighted(0.2))
-            .prop_map(|(fleet, fails)| Step::Roll { fleet, fails }),
-        3 => (any::<usize>(), 0_u8..3).prop_map(|(fleet, step)| Step::Steer { fleet, step }),
-        2 => (0_u8..3, 0_u64..2).prop_map(|(name, ttl_ms)| Step::Grant { name, ttl_ms }),
-        1 => (0_u8..3).prop_map(|name| Step::RevokeGrant { name }),
-        1 => (0_u8..3).prop_map(|name| Step::ConfirmGrant { name }),
-        1 => Just(Step::EndCertificates),
-        1 => any::<bool>().prop_map(|is_on| Step::SeparateFleets { is_on }),
-        1 => any::<Option<bool>>().prop_map(Step::Compatibility),
-        1 => (0_u64..999_000).prop_map(|length_ms| Step::Outage { length_ms }),
-        1 => any::<usize>().prop_map(|node| Step::News { node }),
-        1 => any::<usize>().prop_map(|agent| Step::Access { agent }),
-        1 => (any::<usize>(), 0_u64..2, 0_u64..100)
-            .prop_map(|(agent, run, input)| Step::Usage { agent, run, input }),
-        3 => (0_u8..6).prop_map(Step::Site),
-        3 => (0_u8..2, 0_u8..3).prop_map(|(name, change)| Step::Notifier { name, change }),
-        2 => (any::<usize>(), 0_u8..8).prop_map(|(agent, change)| Step::Webhook { agent, change }),
-    ]
-}
 
 pub(super) fn pick<T: Clone>(items: impl Iterator<Item = T>, number: usize) -> Option<T> {
     let items: Vec<T> = items.collect();
@@ -429,14 +251,17 @@ pub(super) fn propose(state: &State, number: usize, step: &Step) -> Option<Comma
                 agent: agent.id.clone(),
                 uid: agent.uid,
                 passed: Some(agent.generation),
-                troubles: model::Troubles { failure: None, setbacks },
+                troubles: model::Troubles { setbacks, ..Default::default() },
             };
             Operation::NoteTroubles(commands::NoteTroubles { notes: vec![note] })
         }
         Step::Ban { node: n, agent: a } => {
             let agent = state.agent(&agent(a)?)?;
-            let ban =
-                model::Ban { kind: model::AgentKind::of(&agent.id.fleet, &agent.spec), until: NOW };
+            let ban = model::Ban {
+                kind: model::AgentKind::of(&agent.id.fleet, &agent.spec),
+                until: NOW,
+                witness: None,
+            };
             let set = commands::SetBans { node: node(n)?.id, bans: vec![ban], counts: Vec::new() };
             Operation::SetBans(set)
         }

@@ -41,6 +41,7 @@ pub use webhooks::{
 use crate::{
     Runtimes,
     launch_plan::{NodeContext, Refusal},
+    template::Variables,
     versions::Installed,
 };
 
@@ -101,6 +102,17 @@ impl Runtimes {
                 table::listed(table.channels.keys())
             );
             return Err(Mistake::new("channels", why));
+        }
+        if let Some(channel) = bot.groups().keys().next().filter(|_| table.groups.is_none()) {
+            let why =
+                format!("runtime {runtime} takes part in no group: use nanobot, or remove the key");
+            return Err(Mistake::new(format!("channels.{channel}.groups"), why));
+        }
+        if bot.has_sandbox() && table.sandbox.is_none() {
+            let why = format!(
+                "runtime {runtime} has no sandbox for conversations: use nanobot, or remove sandbox"
+            );
+            return Err(Mistake::new("allow", why));
         }
         table.check(runtime, bot)?;
         if bot.forget_after_s > 0 && definition.history.is_none() {
@@ -165,6 +177,20 @@ impl NodeContext {
         })
     }
 
+    /// Refuses a node on which no command of a guest could run. Placement avoids such a kernel, but
+    /// a machine can boot into one while it has the bot.
+    fn check_sandbox(&self, node: &Variables) -> Result<(), Refusal> {
+        let checked = if fleet_process::confines_guests() {
+            crate::runner::check(node)
+        } else {
+            Err("run Linux 6.12 or newer there, with Landlock switched on".into())
+        };
+        checked.map_err(|why| {
+            let why = format!("node {} cannot run its sandbox: {why}", self.node_name);
+            Refusal::new(Fault::Node, why)
+        })
+    }
+
     /// Refuses to start a bot that would lack its settings or the protection of its guests.
     /// This blocks.
     pub(crate) fn check_bot(&self, spec: &AgentSpec, installed: &Installed) -> Result<(), Refusal> {
@@ -178,7 +204,7 @@ impl NodeContext {
             return Err(Refusal::new(Fault::Node, why));
         }
         let history = settings.definition.history.as_ref();
-        let node = crate::template::Variables::node(&installed.variables);
+        let node = Variables::node(&installed.variables);
         if settings.bot.forget_after_s > 0 && history.is_some_and(|it| !it.is_installed(&node)) {
             let why = format!(
                 "{runtime} {} on node {} would ignore `forget_after`: install {runtime} there again",
@@ -192,6 +218,8 @@ impl NodeContext {
         if (settings.needs_support() && lacks(&settings.table.support))
             || (settings::web_chat(settings.bot).is_some() && lacks(&settings.table.web_chat))
             || (settings.bot.link_guests && lacks(&settings.table.links))
+            || (settings.bot.has_sandbox() && lacks(&settings.table.sandbox))
+            || (!settings.bot.groups().is_empty() && lacks(&settings.table.groups))
         {
             let why = format!(
                 "{runtime} {} on node {} would ignore some keys of `bot`: install \
@@ -199,6 +227,9 @@ impl NodeContext {
                 installed.version, self.node_name
             );
             return Err(Refusal::new(Fault::Node, why));
+        }
+        if settings.bot.has_sandbox() {
+            self.check_sandbox(&node)?;
         }
         match settings.guard() {
             Some((tuning, part)) if !tuning.find_installed(installed).contains(part) => {

@@ -41,6 +41,25 @@ fn port_of(address: &str) -> Option<&str> {
     (fits && !host.is_empty() && port.parse::<u16>().is_ok()).then_some(port)
 }
 
+/// Like [`judge`], for the id of a group chat.
+fn judge_group(service: &str, id: &str) -> (bool, &'static str) {
+    let is_plain: bool = id.bytes().all(|it| it.is_ascii_uppercase() || it.is_ascii_digit());
+    let is_id = |text: &str| is_number(text) && text.parse::<i64>().is_ok();
+    match service {
+        "telegram" => (
+            id.strip_prefix('-').is_some_and(|it| is_id(it) && !it.starts_with('0')),
+            "the negative id of the group, like -1001234567890",
+        ),
+        "slack" => (is_plain && id.starts_with(['C', 'G']), "the channel's id, like C012AB3CD"),
+        "discord" => (is_id(id), "the numeric id of a text channel"),
+        "matrix" => (
+            id.len() > 1 && id.starts_with('!'),
+            "the room's id in quotes, like \"!abc:example.com\", and no alias",
+        ),
+        _ => (true, ""),
+    }
+}
+
 /// Returns whether the value of a key fits a chat service, and the expected form.
 fn judge(service: &str, key: &str, value: &str) -> (bool, &'static str) {
     match (service, key) {
@@ -48,6 +67,7 @@ fn judge(service: &str, key: &str, value: &str) -> (bool, &'static str) {
             (true, "")
         }
         (_, "title" | "color" | "greeting" | "forget_after") => (true, ""),
+        (_, "groups") => judge_group(service, value),
         (_, "webhook") => (
             port_of(value).is_some(),
             "the cluster's public address, like https://bots.example.com, without the bot's path",

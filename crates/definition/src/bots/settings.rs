@@ -191,6 +191,9 @@ fn for_tuning(bot: &Bot) -> String {
     if bot.link_guests {
         all["link_guests"] = true.into();
     }
+    if !bot.groups().is_empty() {
+        all["groups"] = json!(bot.groups());
+    }
     if let Some(web) = web_chat(bot) {
         all["web"] = web.into();
     }

@@ -10,7 +10,7 @@ const READ_BYTES_MAX: usize = 48_000;
 const SCRIPT_ENDINGS: [&str; 5] = [".py", ".sh", ".js", ".mjs", ".ts"];
 
 fn runs_programs(bot: &Bot) -> bool {
-    !bot.has_guests() || bot.allow.iter().any(|it| it == "shell")
+    !bot.has_guests() || bot.has_sandbox() || bot.allow.iter().any(|it| it == "shell")
 }
 
 fn is_main(path: &str) -> bool {
@@ -63,7 +63,7 @@ pub fn flaw(bot: &Bot, path: &str, content: &[u8]) -> Option<String> {
     if is_script && !is_main(path) && !runs_programs(bot) {
         return Some(format!(
             "the skill {} has scripts, which the bot cannot run, because its guests have no shell: \
-             use the skill in a bot with `audience: me`",
+             with nanobot, add sandbox to `allow`",
             path.split('/').next().unwrap_or_default()
         ));
     }
@@ -121,6 +121,8 @@ mod tests {
         assert!(flaw(&bot(), "menu/a.pdf", b"%PDF-1.4").unwrap().contains("no text"));
         assert!(flaw(&bot(), "menu/a.csv", &b"a,b\n".repeat(20_000)).unwrap().contains("too long"));
         assert!(flaw(&bot(), "menu/a.py", b"print()").unwrap().contains("menu has scripts"));
+        let confined = Bot { allow: vec!["sandbox".into()], ..bot() };
+        assert_eq!(flaw(&confined, "menu/a.py", b"print()"), None);
         assert_eq!(flaw(&Bot::default(), "menu/a.py", b"print()"), None);
         assert_eq!(flaw(&Bot::default(), "menu/a.pdf", b"%PDF-1.4"), None);
     }

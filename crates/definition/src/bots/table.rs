@@ -32,6 +32,10 @@ pub struct BotTable {
     pub(super) web_chat: Option<String>,
     /// File that an installation has if it carries out `link_guests`.
     pub(super) links: Option<String>,
+    /// File that an installation has if it carries out the `groups` of channels.
+    pub(super) groups: Option<String>,
+    /// File that an installation has if it carries out `allow: [sandbox]`.
+    pub(super) sandbox: Option<String>,
     /// Abilities that an owner can open to guests.
     #[serde(default)]
     allow: Vec<String>,
@@ -131,6 +135,7 @@ impl ChannelKeys {
         if bot.audience() != Audience::Everyone
             && channel.me.is_empty()
             && channel.invited.is_empty()
+            && channel.groups.is_empty()
         {
             let why = "is missing, so the bot would answer nobody: state your own id at this \
                        service, or `audience: everyone`";
@@ -245,6 +250,7 @@ impl BotTable {
                 "number",
                 "tenant",
                 "origins",
+                "groups",
                 "title",
                 "color",
                 "greeting",

@@ -53,7 +53,7 @@ pub fn why_awake(bot: &Bot) -> Option<String> {
             "telegram" if !channel.webhook.is_empty() => return None,
             "slack" if !channel.app_secret.is_empty() => return None,
             "telegram" => "polls: state `webhook` in that channel",
-            "slack" => "keeps a connection: use nanobot with `app_secret` in place of `app_token`",
+            "slack" => "keeps a connection: state `app_secret` in place of `app_token`",
             "whatsapp" => "keeps a connection: use nanobot with the channel whatsapp_cloud",
             "matrix" | "mail" => "polls",
             "msteams" => "has no stored path",

@@ -8,10 +8,11 @@
 //! and removes single files of a HOME. `uploads.rs` holds archives until their agents stop.
 //! `own_points.rs` makes points without a copy. `checks.rs` reads files back, and `expiry.rs`
 //! deletes what an agent has left here. `numbers.rs` stores the numbers of a HOME's states, and
-//! `ages.rs` the running time since each point.
+//! `ages.rs` the running time since each point. `builds.rs` has the results of builds.
 
 mod ages;
 mod backup;
+mod builds;
 mod checks;
 mod erase;
 mod expiry;
@@ -41,14 +42,15 @@ use fleet_proto::host::Point;
 use fleet_types::{AgentId, ClusterId, ExactVersion, FleetName};
 
 use self::labels::HomeFile;
-pub(crate) use self::{growth::Growth, install::Basis, work::Work};
 pub use self::{
+    builds::{BuildFolder, platform},
     labels::{CopyLabel, HomeLabel, Origin},
     moving::PointReceiver,
     own_points::OwnPointError,
     retention::{is_same_state, retained},
     versions::VERSION_FILE,
 };
+pub(crate) use self::{growth::Growth, install::Basis, work::Work};
 use crate::{
     Receiver,
     error::{At, FileError},

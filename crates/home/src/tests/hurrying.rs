@@ -109,3 +109,20 @@ fn a_home_is_unchanged_only_between_a_whole_round_and_the_next_write() {
     assert!(is_unchanged(&fixture) && fixture.index.verify(0));
     fixture.assert_equal();
 }
+
+#[test]
+fn a_round_hands_a_large_file_to_the_disk_in_steps() {
+    static PARTS: std::sync::Mutex<Vec<(u64, u64)>> = std::sync::Mutex::new(Vec::new());
+    let mut fixture = Fixture::new();
+    // The second round compares the file on several cores.
+    for byte in [1_u8, 2] {
+        fixture.write("large", vec![byte; 13 << 20]);
+        let mut index = std::mem::take(&mut fixture.index);
+        let mut source = fixture.source();
+        source.is_awaited = true;
+        source.write_back = |_, it| PARTS.lock().unwrap().push((it.start >> 20, it.end >> 20));
+        source.sync(&mut index, None, &mut |_| Ok(())).unwrap();
+        fixture.index = index;
+        assert_eq!(std::mem::take(&mut *PARTS.lock().unwrap()), [(0, 4), (4, 8), (8, 12)]);
+    }
+}

@@ -74,3 +74,26 @@ fn a_failed_round_after_a_list_still_sends_the_attributes_later() {
 fn an_entry_fits_the_allocation_on_which_the_limit_relies() {
     assert!(size_of::<Entry>() <= 128);
 }
+
+#[test]
+fn the_list_of_an_archive_counts_until_the_archive_ends() {
+    let (memory, fleet): (_, FleetName) = (IndexMemory::new(1_000), "f".parse().unwrap());
+    let export = |fixture: &Fixture| {
+        let mut source = fixture.source();
+        source.memory = Some((&memory, &fleet));
+        source.export(&mut std::io::sink())
+    };
+    assert!(matches!(export(&with_files(20)), Err(SourceError::ShareUsedUp)));
+    assert_eq!(export(&with_files(5)).unwrap(), 5);
+}
+
+#[test]
+fn an_index_counts_only_in_the_pool_that_it_has_claimed_last() {
+    let [first, second] = [(); 2].map(|()| IndexMemory::new(5_000));
+    let (mut one, mut other) = (with_files(10), with_files(10));
+    read(&mut one, &first, "f").unwrap();
+    assert!(read(&mut other, &first, "f").is_err());
+    assert!(one.index.claim(&second, &"f".parse().unwrap()));
+    read(&mut other, &first, "f").unwrap();
+    assert!(!other.index.claim(&second, &"f".parse().unwrap()));
+}

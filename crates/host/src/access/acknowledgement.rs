@@ -20,6 +20,7 @@ use crate::{
 const COPY_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Decides when the acknowledgements of one generation of an agent may leave.
+#[derive(Clone)]
 pub struct CopyBarrier {
     host: Host,
     run: Run,

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 
 use fleet_definition::masking::{Lines, Masks, WITHHELD};
+use fleet_runtime::shares::on_thread;
 use fleet_types::{AgentId, TaskId};
-use tokio::task::spawn_blocking;
 
 use crate::{
     host::Host,
@@ -24,7 +24,7 @@ pub(super) struct AttemptLog {
 
 impl AttemptLog {
     pub(super) fn new(host: Host, id: AgentId, logs: &TaskLogs, task: TaskId, number: u32) -> Self {
-        let [plain, masked] = [false, true].map(|it| logs.of(&id.fleet, task, number, it));
+        let [plain, masked] = [false, true].map(|it| logs.of(&id, task, number, it));
         Self { host, id, plain, masked, lines: Mutex::default(), masks: Mutex::default() }
     }
 
@@ -38,7 +38,7 @@ impl AttemptLog {
             let masks: Arc<Masks> = host.maskable_log(&id).ok().map(|it| it.masks).or(latest)?;
             Some((masks.apply(&text), masks))
         };
-        let Ok(Some((shown, masks))) = spawn_blocking(mask).await else {
+        let Ok(Some((shown, masks))) = on_thread(&self.id.fleet, mask).await else {
             return format!("{WITHHELD}\n");
         };
         *self.masks.lock().expect("no holder panics") = Some(masks);

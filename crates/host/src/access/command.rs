@@ -9,6 +9,7 @@ use fleet_proto::{
     error::invalid_field,
     v1::{self, ExecRequest, ExecResponse, ExecStart, exec_request, exec_response::Part},
 };
+use fleet_runtime::shares::on_thread;
 use fleet_types::{
     AgentId,
     limits::{COMMAND_WORD_BYTES_MAX, COMMAND_WORDS_MAX, LABEL_BYTES_MAX},
@@ -183,7 +184,7 @@ impl Host {
         };
         let (host, assignment) = (self.clone(), target.assignment.clone());
         let version = self.observed().of(id).map(|seen| seen.version.clone());
-        let found = tokio::task::spawn_blocking(move || {
+        let found = on_thread(&id.fleet, move || {
             let version = version.filter(|version| !version.is_empty());
             host.node().installed(&assignment, version.as_deref()).map_err(|it| it.why)
         });

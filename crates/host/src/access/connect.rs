@@ -5,13 +5,14 @@ use std::time::Duration;
 use fleet_definition::{config_merge, definition::PublicPath, launch_plan::block};
 use fleet_proto::{
     error::invalid_field,
-    resource::SOCKET_PREFIX,
+    resource::{HOST_PREFIX, SOCKET_PREFIX},
     v1::{
         ConnectionOpened, ConnectionStart, OpenConnectionRequest, OpenConnectionResponse,
         agent::State, agent_spec::Idle, open_connection_request, open_connection_response::Part,
     },
 };
-use fleet_types::AgentId;
+use fleet_runtime::clock;
+use fleet_types::{AgentId, FleetName};
 use futures::{Stream, StreamExt, future::ready, stream};
 use prost::bytes::Bytes;
 use tokio::{
@@ -19,12 +20,13 @@ use tokio::{
     net::{TcpStream, tcp::OwnedReadHalf},
     time::{Instant, sleep},
 };
-use tokio_util::io::{InspectReader, ReaderStream};
+use tokio_util::io::{InspectReader, ReaderStream, StreamReader};
 use tonic::{Code, Status, Streaming};
 
 use super::{
     Answers, CopyBarrier, Target, WAKE_WAIT,
     counted::Counted,
+    held_bytes::held,
     held_response::{FromAgent, ToAgent, hold},
     public, refused,
     sockets::{self, Socket},
@@ -43,7 +45,7 @@ const PART_BYTES: usize = 64 * 1024;
 /// then asks again, and can so tell a slow wake from a lost node.
 const PUBLIC_WAKE_WAIT: Duration = Duration::from_secs(2);
 
-/// Time after its launch in which an agent with `idle: stop` may still open a port.
+/// Time after its launch in which an agent may still open a port.
 const LISTEN_MAX: Duration = Duration::from_secs(30);
 
 /// Writes what the caller sends, until the caller closes its side or the agent does not read any
@@ -77,6 +79,19 @@ fn visiting(from_agent: OwnedReadHalf, visit: Option<Visit>) -> impl AsyncRead +
     })
 }
 
+/// Returns whether a connection serves a visitor of a host name.
+fn is_for_host_name(start: &ConnectionStart) -> bool {
+    start.public_path.trim_start_matches(SOCKET_PREFIX).starts_with(HOST_PREFIX)
+}
+
+/// The bytes of an agent that wait for a copy of its HOME.
+enum Held {
+    /// The status of a webhook's answer, which is all that its sender reads.
+    Status(CopyBarrier),
+    /// Every byte at a host name, because any part of a stream can acknowledge a write.
+    Bytes(FleetName, CopyBarrier),
+}
+
 /// An open connection to an agent.
 pub struct Connection {
     agent: TcpStream,
@@ -85,10 +100,10 @@ pub struct Connection {
     /// None if a stop of the agent need not wait for this connection.
     counted: Option<Counted>,
     /// Set for a request from outside the cluster.
-    barrier: Option<CopyBarrier>,
+    barrier: Option<Held>,
     /// Set for a connection of a TCP route.
     tcp_route: Option<Box<ServerEnd>>,
-    /// Set for a WebSocket from outside the cluster, which has no barrier.
+    /// Set for a WebSocket from outside the cluster.
     socket: Option<Box<Socket>>,
 }
 
@@ -109,15 +124,29 @@ impl Connection {
     fn split(self) -> (FromAgent, ToAgent) {
         let (from_agent, to_agent) = self.agent.into_split();
         let from_agent: FromAgent = Box::new(visiting(from_agent, self.visit));
+        // The call counts until its held bytes have left, so that no move overtakes them.
+        let (from_agent, barrier): (FromAgent, Option<CopyBarrier>) = match self.barrier {
+            Some(Held::Bytes(fleet, barrier)) => {
+                let parts = held(fleet, from_agent, move || barrier.clone().pass());
+                (Box::new(StreamReader::new(parts.boxed())), None)
+            }
+            Some(Held::Status(barrier)) => (from_agent, Some(barrier)),
+            None => (from_agent, None),
+        };
         let (from_agent, to_agent): (FromAgent, ToAgent) = match self.counted {
             Some(counted) => counted.watch(from_agent, Box::new(to_agent)),
             None => (from_agent, Box::new(to_agent)),
         };
-        match (self.socket, self.barrier) {
+        match (self.socket, barrier) {
             (Some(socket), _) => socket.carry(from_agent, to_agent),
             (None, Some(barrier)) => hold(from_agent, to_agent, |it| barrier.pass_within(it)),
             (None, None) => (from_agent, to_agent),
         }
+    }
+
+    /// Returns the port on which the agent listens.
+    pub fn port(&self) -> u32 {
+        self.opened.port
     }
 
     /// Returns the connection for a caller on this node.
@@ -173,7 +202,9 @@ impl Host {
         if start.needs_web_chat && !assignment.spec.iter().any(|it| it.has_web_chat()) {
             return Err(not_public(id, path));
         }
-        if let Some(path) = path.strip_prefix(SOCKET_PREFIX) {
+        if let Some(path) =
+            path.strip_prefix(SOCKET_PREFIX).or(is_for_host_name(start).then_some(path))
+        {
             return sockets::port(&assignment, path).ok_or_else(|| not_public(id, path));
         }
         let definition = self.node().definition(&assignment);
@@ -211,6 +242,17 @@ impl Host {
         })
     }
 
+    /// Returns the status for a port on which nothing listens.
+    fn closed(&self, id: &AgentId, why: &str) -> Status {
+        let may_open: bool = self.observed().of(id).is_some_and(|seen| match seen.state() {
+            State::Ready => {
+                Duration::from_millis(clock::now().0.saturating_sub(seen.since_ms)) < LISTEN_MAX
+            }
+            state => matches!(state, State::Provisioning | State::Starting | State::Stopping),
+        });
+        if may_open { self.returning(id, why) } else { self.away(id, why) }
+    }
+
     /// Connects to a port, for which an agent that has just come back from a stop gets `wait`.
     ///
     /// An agent without a probe is ready before it listens, and some open further ports later.
@@ -227,12 +269,11 @@ impl Host {
                 Err(why) => why,
             };
             if let Some(end) = self.observed().of(&target.id).filter(|it| it.pid != target.pid) {
-                return Err(
-                    self.away(&target.id, if end.message.is_empty() { &why } else { &end.message })
-                );
+                return Err(self
+                    .closed(&target.id, if end.message.is_empty() { &why } else { &end.message }));
             }
             match target.visit.as_ref().and_then(Visit::process_age).filter(|it| *it < LISTEN_MAX) {
-                None => return Err(self.away(&target.id, &why)),
+                None => return Err(self.closed(&target.id, &why)),
                 Some(_) if began.elapsed() >= wait => return Err(self.waking(&target.id)),
                 // The pause adds at most a twentieth to the time of the start.
                 Some(age) => sleep(age / 20).await,
@@ -260,12 +301,13 @@ impl Host {
             Some(found) => found?,
             None => self.reach_within(id, wait).await?,
         };
-        if start.refuse_starting
+        if (start.refuse_starting || is_for_host_name(start))
             && let Some(seen) = self.observed().of(id).filter(|it| it.state() == State::Starting)
         {
-            return Err(
-                self.away(id, format!("it is starting: {}", seen.message).trim_end_matches(": "))
-            );
+            return Err(self.returning(
+                id,
+                format!("it is starting: {}", seen.message).trim_end_matches(": "),
+            ));
         }
         let block = block(&target.assignment);
         let offset = u16::try_from(number).ok().filter(|offset| *offset < block.size);
@@ -302,7 +344,10 @@ impl Host {
         let is_tcp_route: bool = tcp_route.is_some();
         let opened = ConnectionOpened { node_display_name, port: port.into(), page, is_tcp_route };
         let is_webhook: bool = !start.public_path.is_empty() && socket.is_none();
-        let barrier = is_webhook.then(|| CopyBarrier::new(self, id, &target.assignment));
+        let barrier = || CopyBarrier::new(self, id, &target.assignment);
+        let of_host_name: Option<Held> =
+            is_for_host_name(start).then(|| Held::Bytes(id.fleet.clone(), barrier()));
+        let barrier = of_host_name.or_else(|| is_webhook.then(|| Held::Status(barrier())));
         Ok(Connection { agent, opened, visit: target.visit, counted, barrier, tcp_route, socket })
     }
 }

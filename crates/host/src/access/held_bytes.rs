@@ -8,12 +8,11 @@
 
 use std::{io, mem, pin::pin};
 
+use fleet_runtime::shares::{Part, Pool};
+use fleet_types::FleetName;
 use futures::{FutureExt, Stream, stream};
 use prost::bytes::{BufMut, Bytes};
-use tokio::{
-    io::{AsyncRead, AsyncReadExt},
-    sync::{Semaphore, SemaphorePermit},
-};
+use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::homes::demands::Outcome;
 
@@ -25,7 +24,7 @@ const PART_BYTES: usize = 64 << 10;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Permits for the large batches of this node. A connection without one needs more barriers.
-static LARGE_BATCHES: Semaphore = Semaphore::const_new(64);
+static LARGE_BATCHES: Pool = Pool::new(128);
 
 /// Bytes that share a barrier.
 #[derive(Default)]
@@ -33,22 +32,22 @@ struct Batch {
     bytes: Vec<u8>,
     /// Set if the stream has ended behind these bytes.
     end: Option<io::Result<()>>,
-    permit: Option<SemaphorePermit<'static>>,
+    permit: Option<Part>,
 }
 
 impl Batch {
     /// Returns the number of bytes that the batch can still take.
-    fn room(&mut self) -> usize {
+    fn room(&mut self, fleet: &FleetName) -> usize {
         if self.bytes.len() >= PART_BYTES && self.permit.is_none() {
-            self.permit = LARGE_BATCHES.try_acquire().ok();
+            self.permit = LARGE_BATCHES.take(fleet);
         }
         let most: usize = if self.permit.is_some() { BATCH_BYTES_MAX } else { PART_BYTES };
         if self.end.is_some() { 0 } else { most - self.bytes.len() }
     }
 
     /// Reads once. Never returns if the batch has no room, and loses nothing when cancelled.
-    async fn read(&mut self, server: &mut (impl AsyncRead + Unpin)) {
-        let room: usize = self.room();
+    async fn read(&mut self, server: &mut (impl AsyncRead + Unpin), fleet: &FleetName) {
+        let room: usize = self.room(fleet);
         if room == 0 {
             return std::future::pending().await;
         }
@@ -62,6 +61,7 @@ impl Batch {
 }
 
 struct Holder<R, P> {
+    fleet: FleetName,
     server: R,
     pass: P,
     /// The bytes that no barrier covers yet.
@@ -76,16 +76,16 @@ impl<R: AsyncRead + Unpin, P: Fn() -> F, F: Future<Output = Outcome>> Holder<R, 
         // An idle connection keeps neither a large buffer nor a permit.
         (self.passed, self.left) = Default::default();
         if self.next.bytes.is_empty() && self.next.end.is_none() {
-            self.next.read(&mut self.server).await;
+            self.next.read(&mut self.server, &self.fleet).await;
         }
-        while self.next.read(&mut self.server).now_or_never().is_some() {}
+        while self.next.read(&mut self.server, &self.fleet).now_or_never().is_some() {}
         let batch: Batch = mem::take(&mut self.next);
         let mut barrier = pin!((self.pass)());
         let outcome: Outcome = loop {
             tokio::select! {
                 biased;
                 outcome = &mut barrier => break outcome,
-                () = self.next.read(&mut self.server), if batch.end.is_none() => {}
+                () = self.next.read(&mut self.server, &self.fleet), if batch.end.is_none() => {}
             }
         };
         if outcome == Outcome::Lost {
@@ -111,14 +111,18 @@ impl<R: AsyncRead + Unpin, P: Fn() -> F, F: Future<Output = Outcome>> Holder<R, 
 }
 
 /// Returns the bytes of `server` in parts that are never empty. `pass` begins a barrier.
-pub(super) fn held<R, P, F>(server: R, pass: P) -> impl Stream<Item = io::Result<Bytes>>
+pub(super) fn held<R, P, F>(
+    fleet: FleetName,
+    server: R,
+    pass: P,
+) -> impl Stream<Item = io::Result<Bytes>>
 where
     R: AsyncRead + Unpin,
     P: Fn() -> F,
     F: Future<Output = Outcome>,
 {
     let holder: Holder<R, P> =
-        Holder { server, pass, next: Batch::default(), passed: Batch::default(), left: 0 };
+        Holder { fleet, server, pass, next: Batch::default(), passed: Batch::default(), left: 0 };
     stream::try_unfold(holder, |mut holder| async move {
         Ok(holder.part().await?.map(|part| (part, holder)))
     })
@@ -150,7 +154,7 @@ mod tests {
                 begun.try_send(end).unwrap();
                 ended.map(Result::unwrap)
             };
-            Self { server, parts: held(node, pass).boxed(), barriers }
+            Self { server, parts: held("f".parse().unwrap(), node, pass).boxed(), barriers }
         }
 
         /// Asserts that nothing leaves, and returns the barrier that has begun instead.
@@ -194,6 +198,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_large_result_takes_bounded_memory_and_few_barriers() {
+        let greedy: FleetName = "greedy".parse().unwrap();
+        let _others: Vec<Part> = std::iter::from_fn(|| LARGE_BATCHES.take(&greedy)).collect();
         let mut scene = Scene::new();
         let result = Vec::from_iter((0..251_u8).cycle().take(8 * BATCH_BYTES_MAX));
         let mut unsent: &[u8] = &result;

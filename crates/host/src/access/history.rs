@@ -21,8 +21,9 @@ use fleet_proto::{
         guest_protection::Kind,
     },
 };
+use fleet_runtime::shares::on_thread;
 use fleet_types::{AgentId, limits::ERASED_IDS_MAX};
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::{CopyBarrier, history_readers::ReaderGroup, open_calls::OpenCalls, refused};
@@ -172,7 +173,7 @@ impl Call {
 
     async fn find_process(&self, pid: u32) -> io::Result<AgentProcess> {
         let group = self.host.agent_group(class_of(&self.assignment), &self.id);
-        spawn_blocking(move || AgentProcess::find(pid, group)).await?
+        on_thread(&self.id.fleet, move || AgentProcess::find(pid, group)).await?
     }
 
     /// Runs the command, and returns its output.
@@ -215,7 +216,7 @@ impl Call {
 
     async fn parse(&self, output: Vec<u8>) -> Result<Reply, Status> {
         let call = self.clone();
-        let parsed = spawn_blocking(move || {
+        let parsed = on_thread(&self.id.fleet, move || {
             let mut reply: Reply = serde_json::from_slice(&output).map_err(|error| {
                 call.failed(&format!("wrote no valid reply (column {})", error.column()))
             })?;
@@ -248,7 +249,7 @@ impl Call {
 
     async fn test_erasures(&self, test: fn(&Erasures) -> bool) -> Result<bool, Status> {
         let erasures: Erasures = Erasures::of(&self.id, &self.assignment);
-        spawn_blocking(move || test(&erasures)).await.map_err(|error| self.away(error))
+        on_thread(&self.id.fleet, move || test(&erasures)).await.map_err(|error| self.away(error))
     }
 
     /// Refuses an older HOME until its gateway has repeated the later erasures and blocks.
@@ -427,7 +428,7 @@ impl Host {
         let call =
             Call { host: self.clone(), id: id.clone(), assignment, is_about_knowledge, is_export };
         let planning = call.clone();
-        let spec = spawn_blocking(move || planning.launch_spec()).await;
+        let spec = on_thread(&id.fleet, move || planning.launch_spec()).await;
         let spec = spec.map_err(|error| call.away(error))??;
         if is_about_knowledge && !request.only_reads() {
             return Box::pin(call.change_knowledge(spec, request)).await;

@@ -3,17 +3,12 @@
 //! A reader has a control group of its own, so that it neither thaws a sleeper nor counts as the
 //! agent's work. The agent's limits do not cover that group, so this file sets others.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-};
+use std::{io, path::PathBuf, sync::Arc};
 
 use fleet_process::{Group, limit_network};
 use fleet_proto::{host::Assignment, v1::agent_spec::Network};
-use fleet_types::{AgentId, FleetName, ResourceLimits};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use fleet_runtime::shares::{Queue, Turn};
+use fleet_types::{AgentId, ResourceLimits};
 
 use crate::agent::{context::ClassContext, start::kill_until_empty};
 
@@ -22,34 +17,20 @@ const READERS_MAX: usize = 6;
 const FLEET_READERS_MAX: usize = 2;
 const MEMORY_BYTES_MAX: u64 = 512 << 20;
 
-static OF_NODE: Semaphore = Semaphore::const_new(READERS_MAX);
-static OF_FLEETS: Mutex<BTreeMap<FleetName, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
-
-type Permits = (OwnedSemaphorePermit, SemaphorePermit<'static>);
-
-async fn permits(fleet: &FleetName) -> Permits {
-    let of_fleet = {
-        let mut all = OF_FLEETS.lock().expect("no holder panics");
-        all.retain(|_, it| Arc::strong_count(it) > 1);
-        let new = || Arc::new(Semaphore::new(FLEET_READERS_MAX));
-        all.entry(fleet.clone()).or_insert_with(new).clone()
-    };
-    let of_fleet = of_fleet.acquire_owned().await.expect("nobody closes the semaphore");
-    (of_fleet, OF_NODE.acquire().await.expect("nobody closes the semaphore"))
-}
+static READERS: Queue = Queue::new(READERS_MAX, FLEET_READERS_MAX);
 
 /// The control group of one reader. Dropping this value kills the reader and removes the group.
 pub(super) struct ReaderGroup {
     pub(super) group: Group,
     class: Arc<ClassContext>,
     name: String,
-    permits: Option<Permits>,
+    permits: Option<Turn>,
 }
 
 impl ReaderGroup {
     /// Waits until a reader of this agent may run.
     pub(super) async fn reserve(class: Arc<ClassContext>, id: &AgentId) -> Self {
-        let permits = Some(permits(&id.fleet).await);
+        let permits = Some(READERS.take(&id.fleet).await);
         let name = format!("{}.reader-{}", class.group_name(id), rand::random::<u32>());
         Self { group: class.group.at(&name), class, name, permits }
     }
@@ -92,7 +73,7 @@ mod tests {
 
     #[test]
     fn the_readers_of_one_fleet_hold_up_no_other_fleet() {
-        let take = |fleet: &str| permits(&fleet.parse().unwrap()).now_or_never();
+        let take = |fleet: &str| READERS.take(&fleet.parse().unwrap()).now_or_never();
         let held: Vec<_> = (0..READERS_MAX).filter_map(|_| take("busy")).collect();
         assert_eq!(held.len(), FLEET_READERS_MAX);
         assert!(take("other").is_some());

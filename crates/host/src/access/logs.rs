@@ -8,7 +8,8 @@ use fleet_proto::{
     convert::host::parse_agent,
     host::{TailLogsRequest, TailLogsResponse, log_service_server::LogService},
 };
-use fleet_types::AgentId;
+use fleet_runtime::shares::on_thread;
+use fleet_types::{AgentId, FleetName};
 use futures::{StreamExt, stream};
 use tokio::runtime::Handle;
 use tonic::{Code, Request, Response, Status};
@@ -114,12 +115,17 @@ impl Reader {
     }
 }
 
+async fn read_for<T: Send + 'static>(
+    fleet: &FleetName,
+    read: impl FnOnce() -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    on_thread(fleet, read).await.map_err(|_| Status::unavailable("the node is stopping"))?
+}
+
 /// The logs of the agents on a node.
 pub struct Logs {
     /// The host of the agents.
     pub host: Host,
-    /// Runtime whose threads may read files.
-    pub runtime: Handle,
 }
 
 impl Logs {
@@ -130,21 +136,20 @@ impl Logs {
             .map_err(|e| Status::invalid_argument(e.to_string()))?;
         let follows: bool = request.follow && !request.mask_secrets;
         let host: Host = self.host.clone();
-        let (reader, data) =
-            blocking(&self.runtime, move || Reader::open(host, id, &request)).await??;
+        let fleet: FleetName = id.fleet.clone();
+        let (reader, data) = read_for(&fleet, move || Reader::open(host, id, &request)).await?;
         let first = stream::iter([Ok(reader.part(data))]);
         if !follows {
             return Ok(Box::pin(first));
         }
-        let runtime = self.runtime.clone();
         let rest = stream::try_unfold(reader, move |mut reader| {
-            let runtime = runtime.clone();
+            let fleet: FleetName = fleet.clone();
             async move {
                 loop {
                     tokio::time::sleep(FOLLOW).await;
                     let data: Vec<u8>;
                     let read = move || reader.read().map(|data| (reader, data));
-                    (reader, data) = blocking(&runtime, read).await??;
+                    (reader, data) = read_for(&fleet, read).await?;
                     if !data.is_empty() {
                         return Ok(Some((reader.part(data), reader)));
                     }

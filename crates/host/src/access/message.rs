@@ -20,17 +20,14 @@ use fleet_proto::{
     error::invalid_field,
     v1::{SendMessageRequest, SendMessageResponse, TokenCounts, send_message_response::Part},
 };
+use fleet_runtime::shares::on_thread;
 use fleet_types::{
-    AgentId, SessionName,
+    AgentId, FleetName, SessionName,
     limits::{MESSAGE_TEXT_BYTES_MAX, TASK_FILES_BYTES_MAX},
 };
+use futures::FutureExt;
 use sha2::{Digest, Sha256};
-use tokio::{
-    fs::File,
-    io::AsyncReadExt,
-    sync::{OwnedSemaphorePermit, mpsc},
-    task::spawn_blocking,
-};
+use tokio::{fs::File, io::AsyncReadExt, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
@@ -39,8 +36,8 @@ use super::{
     attachments::{self, Packed},
     conversation::{Kind, Ready, check_name, check_size},
     long_text,
-    open_calls::OpenCalls,
-    refused,
+    open_calls::{OpenCall, OpenCalls},
+    refused, test_guests,
 };
 use crate::{
     agent::{
@@ -87,6 +84,7 @@ pub fn check_message(message: &SendMessageRequest) -> Result<(), Status> {
 /// The folder in HOME for the files of a message, and for a long reply.
 #[derive(Clone)]
 struct Folder {
+    fleet: FleetName,
     home: PathBuf,
     name: String,
 }
@@ -97,7 +95,8 @@ impl Folder {
         let sizes: Vec<usize> = message.attachments.iter().map(|it| it.data.len()).collect();
         let key: String = format!("{} {} {sizes:?}", message.session, message.request_id);
         let digest: String = const_hex::encode(Sha256::digest(key));
-        Self { home: host.homes().of(id).home().into(), name: format!("message-{digest:.24}") }
+        let (fleet, name) = (id.fleet.clone(), format!("message-{digest:.24}"));
+        Self { fleet, home: host.homes().of(id).home().into(), name }
     }
 
     /// Runs a blocking `step`, which gets the name of the folder.
@@ -105,8 +104,8 @@ impl Folder {
         &self,
         step: impl FnOnce(&TaskFolders, &str) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let Self { home, name } = self.clone();
-        spawn_blocking(move || step(&TaskFolders::open(&home)?, &name)).await?
+        let Self { fleet, home, name } = self.clone();
+        on_thread(&fleet, move || step(&TaskFolders::open(&home)?, &name)).await?
     }
 
     async fn store(&self, id: &AgentId, files: Vec<(String, Vec<u8>)>) -> Result<(), Status> {
@@ -146,7 +145,7 @@ struct Chat {
 
 impl Chat {
     /// Passes the reply on, and tells the leader when the agent is free again.
-    async fn run(self, ready: Ready, turn: Turn, permits: [Option<OwnedSemaphorePermit>; 2]) {
+    async fn run(self, ready: Ready, turn: Turn, permits: [Option<OpenCall>; 2]) {
         self.host.observed().report_chats(&self.id);
         // A turn without an end must not hold a connection and keep its agent awake for ever.
         let abandoned = async {
@@ -278,7 +277,7 @@ impl Host {
         let SendMessageRequest { text, to, request_id, no_commands, accepts_data, .. } = message;
         let session: SessionName = SessionName::of_message(&message.session);
         let has_files: bool = !message.attachments.is_empty();
-        let permits: [Option<OwnedSemaphorePermit>; 2] = [
+        let permits: [Option<OpenCall>; 2] = [
             no_commands.then(|| MESSAGES.permit(id)).transpose()?,
             has_files.then(|| WITH_FILES.permit(id)).transpose()?,
         ];
@@ -329,7 +328,8 @@ impl Host {
             has_passing_files,
             answers,
         };
-        fleet_runtime::spawn(chat.run(ready, turn, permits));
+        let guest = test_guests::admit(&session);
+        fleet_runtime::spawn(chat.run(ready, turn, permits).map(|()| drop(guest)));
         Ok(Box::pin(ReceiverStream::new(receiver)))
     }
 }

@@ -15,6 +15,7 @@
 //! `open_calls.rs` limits the calls that outlast their callers, and `counted.rs` finds the calls
 //! for which a stop waits. `tcp_route.rs` carries both ends of TCP routes, and `held_bytes.rs` lets
 //! their answers wait for a copy. `sockets.rs` carries public WebSockets.
+//! `test_guests.rs` knows the messages in which an operator speaks as a guest.
 //!
 //! This folder may import every folder before it.
 
@@ -45,6 +46,7 @@ mod qr_image;
 mod settings;
 pub(crate) mod sockets;
 mod tcp_route;
+pub mod test_guests;
 
 use std::{path::Path, pin::Pin, sync::Arc, time::Duration};
 
@@ -55,7 +57,12 @@ pub use connect::Connection;
 use fleet_definition::{
     definition::Definition, masking::without_setup_output, template::Variables,
 };
-use fleet_proto::{convert::api::home, error::status, host::Assignment, v1::agent::State};
+use fleet_proto::{
+    convert::api::home,
+    error::{RETURNING, status},
+    host::Assignment,
+    v1::agent::State,
+};
 use fleet_types::AgentId;
 use futures::Stream;
 pub use key::KeyHolder;
@@ -103,9 +110,15 @@ impl Host {
         refused(Code::Unavailable, "AGENT_AWAY", id, &format!("does not answer on {node}: {why}"))
     }
 
+    /// Like [`Host::away`], for an agent that restarts, starts or moves. Its callers wait longer.
+    fn returning(&self, id: &AgentId, why: &str) -> Status {
+        let (away, subject) = (self.away(id, why), id.to_string());
+        status(away.code(), "AGENT_AWAY", away.message(), &[("subject", &subject), RETURNING])
+    }
+
     /// Returns the status for an agent that takes no new calls, because it is being stopped.
     fn ending(&self, id: &AgentId) -> Status {
-        self.away(id, "its process is being stopped; try again in a moment")
+        self.returning(id, "its process is being stopped; try again in a moment")
     }
 
     /// Returns the status for an agent that this node no longer starts.
@@ -151,7 +164,7 @@ impl Host {
         }
         let assignment = self.assigned(id).ok_or_else(|| self.moved(id))?;
         if assignment.is_moving {
-            return Err(self.away(id, "it is moving to another node; try again in a moment"));
+            return Err(self.returning(id, "it is moving to another node; try again in a moment"));
         }
         if !assignment.run {
             let why = "is stopped: start it with `agent start`";
@@ -164,11 +177,12 @@ impl Host {
         {
             return Err(self.parked(id, without_setup_output(&seen.message)));
         }
+        let has_failed: bool = seen.as_ref().is_some_and(|it| it.state() == State::BackingOff);
         let (pid, message) =
             seen.map_or((0, String::new()), |seen| (seen.pid, seen.message.clone()));
         if pid == 0 {
             let why = if message.is_empty() { "it is starting" } else { &message };
-            return Err(self.away(id, why));
+            return Err(if has_failed { self.away(id, why) } else { self.returning(id, why) });
         }
         Ok(Target { id: id.clone(), assignment, pid, visit })
     }

@@ -17,18 +17,21 @@ use fleet_proto::{
         agent::State, link_channel_response::Part,
     },
 };
+use fleet_runtime::shares::on_thread;
 use fleet_types::AgentId;
 use serde_json::Value;
 use tokio::{
-    sync::{OwnedSemaphorePermit, mpsc},
+    sync::mpsc,
     time::{Instant, sleep_until, timeout_at},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
 use super::{
-    Answers, CopyBarrier, Target, conversation::check_name, open_calls::OpenCalls, qr_image,
-    refused,
+    Answers, CopyBarrier, Target,
+    conversation::check_name,
+    open_calls::{OpenCall, OpenCalls},
+    qr_image, refused,
 };
 use crate::{
     agent::exchange::{LoggedIn, Unanswered},
@@ -56,7 +59,7 @@ struct Dialog {
     conversation: Conversation,
     variables: Variables,
     deadline: Instant,
-    _permit: OwnedSemaphorePermit,
+    _permit: OpenCall,
 }
 
 fn check_required(field: &str, name: &str) -> Result<(), Status> {
@@ -142,7 +145,7 @@ impl Dialog {
             sleep_until(next_code).await;
             next_code = Instant::now() + CODE_PAUSE;
             self.variables = self.variables.with("code", &image);
-            let code: QrCode = tokio::task::spawn_blocking(move || qr_image::read(&image))
+            let code: QrCode = on_thread(&self.target.id.fleet, move || qr_image::read(&image))
                 .await
                 .map_err(|error| Status::internal(error.to_string()))?
                 .ok_or_else(|| self.refusal("sent an image that is no QR code in an 8-bit PNG"))?;
@@ -172,7 +175,7 @@ impl Host {
             return Err(refused(Code::FailedPrecondition, "NOT_SUPPORTED", id, &why));
         };
         let deadline: Instant = Instant::now() + limit;
-        let permit: OwnedSemaphorePermit = DIALOGS.permit(id)?;
+        let permit: OpenCall = DIALOGS.permit(id)?;
         let host: Self = self.clone();
         Ok((Dialog { host, target, conversation, variables, deadline, _permit: permit }, table))
     }

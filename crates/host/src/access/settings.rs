@@ -1,6 +1,7 @@
 //! Resets the keys that an agent has written into its configuration file.
 
 use fleet_proto::{host::observation::Update, v1::ResetConfigResponse};
+use fleet_runtime::shares::on_thread;
 use fleet_types::AgentId;
 use tonic::{Code, Status};
 
@@ -39,7 +40,7 @@ impl Host {
             }
             Ok::<_, std::io::Error>(file.awaits_reset())
         };
-        let reset = tokio::task::spawn_blocking(reset).await;
+        let reset = on_thread(&id.fleet, reset).await;
         let reset = reset.unwrap_or_else(|error| Err(error.into()));
         let is_unwritten =
             reset.map_err(|error| self.away(id, &format!("its configuration file: {error}")))?;

@@ -1,10 +1,10 @@
 //! Carries the agent's end of WebSockets from outside the cluster.
 //!
-//! A WebSocket keeps its agent awake, and its bytes wait for no copy of the HOME.
+//! A WebSocket keeps its agent awake. Only at a host name do its bytes wait for a copy of the HOME.
 
 use std::sync::Arc;
 
-use fleet_proto::host::Assignment;
+use fleet_proto::{host::Assignment, resource::HOST_PREFIX};
 use fleet_types::AgentId;
 use tokio::{
     io::{copy, duplex, split},
@@ -19,14 +19,18 @@ use super::{
 use crate::{
     host::{Host, class_of},
     lease::guard::Guard,
-    node::sockets::SOCKETS_MAX,
+    node::sockets::{SOCKETS_MAX, WEBSITE_SOCKETS_MAX},
 };
 
 /// Most bytes that wait for their reader, in each direction.
 const BUFFER_BYTES: usize = 16 << 10;
 
 /// Returns the number of the port that takes WebSockets at `path`; none if there is no such port.
+/// The port of a host name takes other requests, too.
 pub fn port(assignment: &Assignment, path: &str) -> Option<u32> {
+    if let Some(name) = path.strip_prefix(HOST_PREFIX) {
+        return assignment.spec.as_ref()?.host_names.get(name).copied();
+    }
     let listed = assignment.spec.iter().flat_map(|spec| &spec.public_sockets);
     public::port(path, listed.map(|(path, port)| (path.as_str(), *port)))
 }
@@ -50,8 +54,10 @@ impl Socket {
         path: &str,
         port: u32,
     ) -> Result<Self, Status> {
-        let Some(id) = host.sockets.count(id) else {
-            let why: String = format!("has {SOCKETS_MAX} WebSockets already; try again later");
+        let is_website: bool = assignment.spec.iter().any(|it| !it.host_names.is_empty());
+        let most: usize = if is_website { WEBSITE_SOCKETS_MAX } else { SOCKETS_MAX };
+        let Some(id) = host.sockets.count(id, most) else {
+            let why: String = format!("has {most} WebSockets already; try again later");
             return Err(refused(Code::ResourceExhausted, "LIMIT_REACHED", id, &why));
         };
         Ok(Self { host: host.clone(), id, assignment: assignment.clone(), path: path.into(), port })

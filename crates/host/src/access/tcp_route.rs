@@ -145,7 +145,9 @@ impl ServerEnd {
         // The kernel drops the last packets of an agent without a lease, so no read would end.
         let guard: Guard = host.class_context(class_of(&assignment)).guard.clone();
         let parts = if routing.wait_for_copy {
-            held(from_agent, move || CopyBarrier::new(&host, &id, &assignment).pass()).boxed()
+            let fleet = id.fleet.clone();
+            held(fleet, from_agent, move || CopyBarrier::new(&host, &id, &assignment).pass())
+                .boxed()
         } else {
             ReaderStream::with_capacity(from_agent, PART_BYTES).boxed()
         };

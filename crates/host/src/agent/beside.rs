@@ -6,6 +6,7 @@ use fleet_process::{
     AgentProcess, BesideAgent, Group, Input, LaunchSpec, LeaseCheck, Output, TerminalSize,
 };
 use fleet_proto::host::Assignment;
+use fleet_runtime::shares::on_thread;
 use fleet_types::{AgentId, ResourceLimits};
 
 use crate::agent::{
@@ -36,7 +37,7 @@ impl Beside {
     ) -> io::Result<(BesideAgent, Input)> {
         let Self { node, class, id, assignment, limits, .. } = self;
         let (pid, group) = (self.pid, self.group.clone());
-        let agent = tokio::task::spawn_blocking(move || AgentProcess::find(pid, group)).await??;
+        let agent = on_thread(&id.fleet, move || AgentProcess::find(pid, group)).await??;
         let lease = class.guard.current();
         let lease =
             lease.ok_or_else(|| io::Error::other("there is no lease for its class here"))?;

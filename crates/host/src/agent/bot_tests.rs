@@ -5,7 +5,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, Weak},
     time::Duration,
 };
 
@@ -65,11 +65,28 @@ pub fn note_success(conversation: &str, tool: &str) {
     record(conversation, tool, true);
 }
 
+/// Returns whether a gateway's conversation is that of a test or a trial.
+pub(crate) fn is_test(conversation: &str) -> bool {
+    let name = conversation.rsplit(':').next().unwrap_or_default();
+    name.starts_with(TEST_SESSION) || name.starts_with(TEST_UUID)
+}
+
 /// Returns whether a conversation is a test, and then records the call of a tool.
 pub fn note_call(conversation: &str, tool: &str) -> bool {
-    let name = conversation.rsplit(':').next().unwrap_or_default();
-    record(name, tool, false);
-    name.starts_with(TEST_SESSION) || name.starts_with(TEST_UUID)
+    record(conversation, tool, false);
+    is_test(conversation)
+}
+
+/// The words for the latest test of each bot, which live as long as that test.
+static RUNNING: Mutex<BTreeMap<String, Weak<String>>> = Mutex::new(BTreeMap::new());
+
+/// Returns the test that each bot is answering, like "test 1 of 2", by `fleet/agent`.
+pub fn running() -> BTreeMap<String, String> {
+    let mut all = RUNNING.lock().expect("no holder panics");
+    all.retain(|_, words| words.strong_count() > 0);
+    all.iter()
+        .filter_map(|(bot, words)| Some((bot.clone(), words.upgrade()?.to_string())))
+        .collect()
 }
 
 /// Sends a message until the agent takes it, and returns the reply.
@@ -145,7 +162,10 @@ pub(crate) async fn run(
     };
     let end = Instant::now() + Duration::from_secs(BOT_TESTS_SECONDS_MAX);
     let mut results = Vec::new();
-    for test in &bot.tests {
+    for (test, number) in bot.tests.iter().zip(1..) {
+        let name: String = format!("{}/{}", assignment.fleet, assignment.agent);
+        let words: Arc<String> = Arc::new(format!("test {number} of {}", bot.tests.len()));
+        RUNNING.lock().expect("no holder panics").insert(name, Arc::downgrade(&words));
         let id = format!("{:012x}", rand::random::<u64>() >> 16);
         let _recording = Recording(id.clone());
         calls().insert(id.clone(), Called::new());

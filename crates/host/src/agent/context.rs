@@ -107,6 +107,8 @@ pub(crate) struct NodeState {
     pub(crate) log_masks: LogMasks,
     /// Files that owners state for the HOMEs of agents.
     pub(crate) file_sets: FileSets,
+    /// Results of builds, and the builds that run.
+    pub(crate) builds: crate::node::builds::Builds,
     /// The voters, according to the leader's last message.
     pub(crate) members: watch::Receiver<Vec<Member>>,
     /// The port filter, or the reason why this node has none.

@@ -31,6 +31,7 @@ use fleet_proto::{
     host::{Assignment, observation::Update},
     v1::{ChannelStatus, channel_status::State as ChannelState},
 };
+use fleet_runtime::shares::on_thread;
 use fleet_supervision::{Event, State};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -423,10 +424,9 @@ impl Task {
         let needs_trial = is_bot && first.definition > 0;
         let settings = if needs_trial { String::new() } else { settings_of(first) };
         let home = PathBuf::from(home(&self.id));
-        let uid = first.uid;
+        let (uid, fleet) = (first.uid, self.id.fleet.clone());
         self.customers.begin(Doing::Reading, async move {
-            let read =
-                tokio::task::spawn_blocking(move || Served::read(&home, uid, settings)).await;
+            let read = on_thread(&fleet, move || Served::read(&home, uid, settings)).await;
             read.map_or(Step::Written, |served| Step::Read(Box::new(served)))
         });
     }
@@ -471,9 +471,10 @@ impl Task {
             let served = record.written.insert(record.served.clone()).clone();
             let id = self.id.clone();
             customers.begin(Doing::Writing, async move {
+                let fleet = id.fleet.clone();
                 let write =
                     move || served.write(Path::new(&home(&id))).map_err(|error| (id, error));
-                if let Ok(Err((agent, error))) = tokio::task::spawn_blocking(write).await {
+                if let Ok(Err((agent, error))) = on_thread(&fleet, write).await {
                     tracing::warn!(%agent, %error, "cannot note the connected channels in HOME");
                 }
                 Step::Written

@@ -10,6 +10,7 @@ use fleet_definition::{
     masking::without_secrets,
     own_settings::{Fault, Seen, Stamps},
 };
+use fleet_runtime::shares::on_thread;
 use fleet_supervision::State;
 
 use crate::{
@@ -67,7 +68,7 @@ impl Task {
         }
         let (file, last) = (std::sync::Arc::new(file.clone()), self.edits.stamps);
         let mut pause = if self.edits.has_open_refusal() { Duration::ZERO } else { LOOK_PAUSE };
-        let events = self.node.file_events.clone();
+        let (events, fleet) = (self.node.file_events.clone(), self.id.fleet.clone());
         self.edits.watch = Some(Box::pin(async move {
             loop {
                 tokio::time::sleep(std::mem::replace(&mut pause, LOOK_PAUSE)).await;
@@ -77,7 +78,7 @@ impl Task {
                     let change = file.folder().ok().and_then(|folder| events.next_change(&folder));
                     file.look(last).ok_or(change)
                 };
-                match tokio::task::spawn_blocking(look).await {
+                match on_thread(&fleet, look).await {
                     Ok(Ok(seen)) => return seen,
                     Ok(Err(Some(change))) => {
                         tokio::time::timeout(FULL_PASS_PAUSE, change).await.unwrap_or(())

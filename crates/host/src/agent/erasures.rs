@@ -25,15 +25,18 @@ use fleet_proto::{
         inbox_service_client::InboxServiceClient,
     },
 };
+use fleet_runtime::shares::on_thread;
 use fleet_supervision::Fault;
 use fleet_types::{AgentId, NodeId, limits::ERASED_GUESTS_MAX};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::{runtime::Handle, task::spawn_blocking};
 use tonic::{Code, Response, Status, transport::Channel};
 
 use crate::{
     agent::context::NodeState,
-    homes::restored::{MARK, NOTE},
+    homes::{
+        arrival::on_disk,
+        restored::{MARK, NOTE},
+    },
     node::{home_files, leader::ask_leader},
 };
 
@@ -196,34 +199,48 @@ async fn ask<T, F: Future<Output = Result<Response<T>, Status>>>(
     answer.ok_or_else(|| Status::unavailable("no leader answers"))
 }
 
-/// Brings the files up to date before a start, once the agent owns its HOME. This blocks.
+fn unchecked(why: impl std::fmt::Display) -> Refusal {
+    Refusal::new(Fault::Node, format!("cannot check its HOME for erased or blocked guests: {why}"))
+}
+
+/// A HOME that lacks entries which only the leader can list.
+pub(super) struct Question {
+    erasures: Erasures,
+    note: Note,
+}
+
+impl Question {
+    /// Asks the leader, and brings the files up to date.
+    pub(super) async fn settle(self, node: &NodeState) -> Result<(), Refusal> {
+        let Self { erasures, note } = self;
+        let earlier_agent = erasures.earlier_agent(&note).map(|it| it.agent.to_string());
+        let earlier_agent: String = earlier_agent.unwrap_or_default();
+        let request = &ListErasuresRequest { agent: erasures.id.to_string(), earlier_agent };
+        let asking = ask(node, |mut it| async move { it.list_erasures(request.clone()).await });
+        let listed: ListErasuresResponse = asking.await.map_err(|it| unchecked(it.message()))?;
+        on_disk(move || erasures.catch_up(note, listed).map_err(unchecked)).await
+    }
+}
+
+/// Brings the files up to date before a start, once the agent owns its HOME, unless that needs the
+/// leader. This blocks.
 pub(super) fn prepare(
     node: &NodeState,
     id: &AgentId,
     assignment: &Assignment,
-) -> Result<(), Refusal> {
+) -> Result<Option<Question>, Refusal> {
     if node.context.definition(assignment)?.history.is_none() {
-        return Ok(());
+        return Ok(None);
     }
-    let failed = |why: &str| {
-        Refusal::new(
-            Fault::Node,
-            format!("cannot check its HOME for erased or blocked guests: {why}"),
-        )
-    };
     let erasures: Erasures = Erasures::of(id, assignment);
     let note: Note = erasures.read(NOTE).unwrap_or_default();
-    let mut listed: ListErasuresResponse = ListErasuresResponse::default();
     if !erasures.covers(&note) {
-        let earlier_agent = erasures.earlier_agent(&note).map(|it| it.agent.to_string());
-        let earlier_agent: String = earlier_agent.unwrap_or_default();
-        let request = &ListErasuresRequest { agent: id.to_string(), earlier_agent };
-        let asking = ask(node, |mut it| async move { it.list_erasures(request.clone()).await });
-        listed = Handle::current().block_on(asking).map_err(|it| failed(it.message()))?;
-    } else if !erasures.is_bot || note.agent == id.to_string() {
-        return Ok(());
+        return Ok(Some(Question { erasures, note }));
     }
-    erasures.catch_up(note, listed).map_err(|error| failed(&error.to_string()))
+    if erasures.is_bot && note.agent != id.to_string() {
+        erasures.catch_up(note, ListErasuresResponse::default()).map_err(unchecked)?;
+    }
+    Ok(None)
 }
 
 /// Returns the number for a new erasure or protection.
@@ -233,18 +250,19 @@ pub(crate) fn new_number() -> u64 {
 
 /// Gives a finished erasure its number, and writes that into the HOME.
 pub(crate) async fn note(erasures: Erasures) -> io::Result<u64> {
-    let number: u64 = new_number();
+    let (number, fleet) = (new_number(), erasures.id.fleet.clone());
     let noting = move || {
         let _alone = NOTING.lock().expect("no holder panics");
         let mut note: Note = erasures.read(NOTE).unwrap_or_default();
         append(&mut note.erasures, [number]);
         erasures.write_note(note)
     };
-    spawn_blocking(noting).await?.map(|()| number)
+    on_thread(&fleet, noting).await?.map(|()| number)
 }
 
 /// Writes the number of a protection into the HOME that has this protection.
 pub(crate) async fn note_protection(erasures: Erasures, number: u64) -> io::Result<()> {
+    let fleet = erasures.id.fleet.clone();
     let noting = move || {
         let _alone = NOTING.lock().expect("no holder panics");
         let mut note: Note = erasures.read(NOTE).unwrap_or_default();
@@ -255,7 +273,7 @@ pub(crate) async fn note_protection(erasures: Erasures, number: u64) -> io::Resu
         append(&mut note.protections, [number]);
         erasures.write_note(note)
     };
-    spawn_blocking(noting).await?
+    on_thread(&fleet, noting).await?
 }
 
 /// Stores an erasure in the log.

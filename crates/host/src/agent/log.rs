@@ -14,7 +14,7 @@ use crate::{
     agent::{Task, YOUNG_MAX, update::ANSWER_POLL},
     node::{
         FULL_PASS_PAUSE, log_masks,
-        log_watch::{line_with, line_with_all, words_in},
+        log_watch::{LogWatch, line_with, line_with_all, words_in},
     },
 };
 
@@ -139,6 +139,16 @@ impl Task {
         let bytes: u64 = std::fs::metadata(self.log.path()).map_or(0, |about| about.len());
         let fits: bool = bytes <= TAIL_BYTES || bytes <= available(self.log.path());
         if fits { self.log.clone() } else { self.log.clone().of_at_most(TAIL_BYTES) }
+    }
+
+    /// Erases the output of a purged agent of this name, before the task notes places in the log.
+    pub(super) fn erase_purged_output(&mut self) {
+        let below_uid: u32 = self.assignment.purged_below_uid;
+        if below_uid > 0 {
+            // The arrival of the HOME tries again, and refuses the start after a failure.
+            let _ = self.node.homes.erase_output(&self.id, below_uid, true);
+            (self.log_watch, self.log_change) = (LogWatch::since(None, &self.log), None);
+        }
     }
 
     fn note_log_time(&self) {

@@ -6,6 +6,7 @@
 //! Read [`Task::run`] first: it waits for the next event. Then follow the agent's life:
 //!
 //! - `queueing.rs` joins the start queue.
+//! - `build.rs` waits for the result of the agent's build.
 //! - `start.rs` prepares and launches a process, which `start_key.rs` identifies.
 //! - `preflight.rs` lets a newer version of the runtime check the agent's state first.
 //! - `erasures.rs` names the guests whom an older HOME must erase or block again.
@@ -34,6 +35,7 @@
 pub(crate) mod beside;
 mod bot_files;
 pub mod bot_tests;
+mod build;
 pub(crate) mod context;
 mod customers;
 mod edits;
@@ -87,6 +89,7 @@ use crate::{
         idling::Idling,
         probing::Probed,
         process::wait_for_exit,
+        queueing::Fetch,
         resting::Resting,
         start::{Launched, Limited, Start, kill_until_empty, launch},
         start_key::StartKey,
@@ -171,6 +174,7 @@ pub(crate) struct Task {
     /// Permission to start. The box saves memory, because most agents hold no permit.
     permit: Option<Box<Permit>>,
     permit_request: Pending<Permit>,
+    fetch: Fetch,
     /// Place in the start queue that the agent got before its task ran.
     early_ticket: Option<Box<Ticket>>,
     /// Identifies the agent's latest place in the start queue.
@@ -181,6 +185,7 @@ pub(crate) struct Task {
     is_repair: bool,
     /// True if the last process was the agent's setup.
     is_setup: bool,
+    building: build::Building,
     launching: Pending<Result<Launched, Refusal>>,
     emptying: Pending<()>,
     /// The wait of a stop for the open calls.
@@ -255,14 +260,12 @@ impl Task {
         let log_watch = LogWatch::since(adopted.as_ref().and_then(|(key, _)| key.log), &log);
         let outdated = adopted.as_ref().is_some_and(|(key, _)| key.restarts != assignment.restarts);
         // An earlier daemon may not have finished giving the process its latest settings.
-        let has_latest = history.definition() == assignment.definition;
-        let given = if has_latest { Given::all(assignment.clone()) } else { Given::default() };
+        let latest = (history.definition() == assignment.definition).then(|| assignment.clone());
         let freezer = fleet_process::Freezer::new(group.clone(), node.thawer.clone());
-        let group_name = class.group_name(&id);
-        let rest = node.rests.add(&id, class.limiter.memory(&group_name), freezer);
+        let rest = node.rests.add(&id, class.limiter.memory(&class.group_name(&id)), freezer);
         if adopted.is_some() {
             // The previous daemon may have ended while this start gave way to another.
-            class.limiter.give_way(&group_name, false);
+            class.limiter.give_way(&class.group_name(&id), false);
         }
         Self {
             id,
@@ -270,7 +273,8 @@ impl Task {
             class,
             group,
             log,
-            bot_files: BotFiles::of(has_latest.then(|| assignment.clone())),
+            given: latest.clone().map_or_else(Given::default, Given::all),
+            bot_files: BotFiles::of(latest),
             assignment,
             life,
             history,
@@ -287,11 +291,13 @@ impl Task {
             memory_kills: 0,
             permit: None,
             permit_request: None,
+            fetch: Fetch::default(),
             early_ticket: None,
             ticket_id: None,
             usage_at_launch: ProcessorUsage::default(),
             is_repair: false,
             is_setup: false,
+            building: build::Building::default(),
             launching: None,
             emptying: None,
             ending_calls: None,
@@ -311,7 +317,6 @@ impl Task {
             ports_taken: String::new(),
             restarted: None,
             killed: None,
-            given,
             updating: None,
             update: None,
             customers: Customers::default(),
@@ -326,6 +331,9 @@ impl Task {
     /// Takes over the running process, or waits until no old process is left. Returns false if the
     /// host dropped the channel.
     async fn begin(&mut self, orders: &mut mpsc::Receiver<Order>) -> bool {
+        if self.child.is_none() {
+            self.erase_purged_output();
+        }
         if self.assignment.run || self.child.is_some() {
             self.node.log_masks.note_found(&self.log, &self.assignment, self.outdated);
         }
@@ -369,10 +377,9 @@ impl Task {
                     None if self.removing => { host_is_gone = true; None }
                     None => return self.fenced().await,
                 },
-                permit = finished(&mut self.permit_request) => {
-                    self.permit = Some(Box::new(permit));
-                    Some(Event::Permit)
-                }
+                permit = finished(&mut self.permit_request) => Some(self.permitted(permit)),
+                home = finished(&mut self.fetch.work) => { self.fetched(home); None }
+                why = finished(&mut self.building.end) => { self.build_ended(why); None }
                 launched = finished(&mut self.launching) => Some(self.launched(launched)),
                 exit = wait_for_exit(&mut self.child) => self.exited(exit),
                 exit = finished(&mut self.unreported_exit) => Some(Event::Exited(exit)),
@@ -419,6 +426,11 @@ impl Task {
                 return self.end(report_at.is_some());
             }
         }
+    }
+
+    fn permitted(&mut self, permit: Permit) -> Event {
+        self.permit = Some(Box::new(permit));
+        Event::Permit
     }
 
     /// Returns whether the host works on the files of HOME, so that the agent is not gone yet.
@@ -523,6 +535,7 @@ impl Task {
         self.life.follow(self.node.context.policy(&self.assignment));
         if old.uid != self.assignment.uid {
             self.log = self.node.log(&self.id);
+            self.erase_purged_output();
             self.home_size = None;
             self.version = None;
             self.edits = Edits::default();
@@ -531,6 +544,7 @@ impl Task {
             self.node.log_masks.note(&self.log, &self.assignment, false);
         }
         self.begin_trial(&old);
+        self.follow_build(&old);
         self.follow_route_ports(&old);
         moved || old.restarts != self.assignment.restarts
     }
@@ -612,7 +626,8 @@ impl Task {
         match action {
             Action::AskPermit => self.ask_permit(),
             Action::ReleasePermit => {
-                self.permit_request = None;
+                self.building = build::Building::default();
+                (self.permit_request, self.fetch) = (None, Fetch::default());
                 if let Some(permit) = self.permit.take()
                     && self.life.state() == State::Ready
                 {
@@ -636,6 +651,8 @@ impl Task {
                     limited: self.limited.take(),
                     log: self.log.clone(),
                     used_version: self.version.clone(),
+                    build_failure: std::mem::take(&mut self.building.failure),
+                    fetched: self.take_fetched(),
                 };
                 let launching = launch(self.node.clone(), self.class.clone(), start);
                 self.launching = Some(Box::pin(self.bot_files.finish().then(|()| launching)));
@@ -649,6 +666,7 @@ impl Task {
 
     /// Cleans up after the guard has killed all processes of the agent.
     async fn fenced(&mut self) {
+        self.fetch = Fetch::default();
         // A note of rest must not land after the next task has started the agent.
         if let Some(files) = self.resting.files.take() {
             self.idling.rest.on(&[RestEvent::Down]);

@@ -238,7 +238,8 @@ impl Task {
         if most > 0 && self.home_scan.is_none() {
             let disk = &self.node.disk_growth;
             let last = *self.home_size.get_or_insert_with(|| HomeSize::unknown(disk));
-            let next = home_usage::next(disk.clone(), plan.home.clone(), most, last);
+            let fleet = self.id.fleet.clone();
+            let next = home_usage::next(disk.clone(), fleet, plan.home.clone(), most, last);
             self.home_scan = Some(Box::pin(next));
         }
     }

@@ -1,4 +1,9 @@
 //! Puts the agent into the start queue, and measures the processor time of its start.
+//!
+//! An agent whose HOME is on another node passes the queue twice. Its first turn only begins the
+//! fetch, so that the fetches have the order of the queue, and no slot waits for the other node.
+
+use std::future::ready;
 
 use fleet_definition::idle::IdleMode;
 use fleet_process::Group;
@@ -7,11 +12,25 @@ use fleet_supervision::{
     State,
     starts::{Need, ProcessorUsage},
 };
+use fleet_types::NodeId;
 
 use crate::{
-    agent::Task,
+    agent::{
+        Pending, Task,
+        start::{Fetched, within_lease},
+    },
     node::start_queue::{Starter, Ticket},
 };
+
+/// The result of a fetch, with the revision of the assignment for which the node has made it.
+pub(super) type FetchResult = Box<(u64, Fetched)>;
+
+/// The fetch of a HOME that precedes a start.
+#[derive(Default)]
+pub(super) struct Fetch {
+    pub(super) work: Pending<FetchResult>,
+    result: Option<FetchResult>,
+}
 
 /// Reads the counters of a control group. A missing group has used nothing.
 pub(super) fn processor_usage(group: &Group) -> ProcessorUsage {
@@ -54,13 +73,47 @@ impl Task {
         }
     }
 
-    /// Begins to wait for the permit to start, or first for a place.
+    /// Begins to fetch the HOME from `source` once the ticket has had its turn.
+    fn begin_fetch(&mut self, ticket: Ticket, source: NodeId) {
+        let (node, class) = (self.node.clone(), self.class.clone());
+        let (id, assignment) = (self.id.clone(), self.assignment.clone());
+        self.fetch.work = Some(Box::pin(async move {
+            drop(ticket.measured_turn(ProcessorUsage::default).await);
+            let _starting = node.homes.starting.mark(&id);
+            let _place = node.homes.first_copies.take((id.fleet.clone(), source), ready(())).await;
+            let fetched = within_lease(&class, node.homes.fetch_ahead(&id, &assignment)).await;
+            Box::new((assignment.revision, fetched))
+        }));
+    }
+
+    /// Queues the agent for its start, which also reports a failed fetch.
+    pub(super) fn fetched(&mut self, result: FetchResult) {
+        self.fetch.result = Some(result);
+        self.ask_permit();
+    }
+
+    /// Returns the result of the fetch, unless the agent has got a new assignment since.
+    pub(super) fn take_fetched(&mut self) -> Fetched {
+        let result = self.fetch.result.take().filter(|it| it.0 == self.assignment.revision);
+        result.map_or(Ok(None), |it| it.1)
+    }
+
+    /// Begins to wait for the permit to start, or first for a place, the HOME and the build.
     pub(super) fn ask_permit(&mut self) {
-        if !self.claim_place() {
+        if self.fetch.work.is_some() || self.building.end.is_some() || !self.claim_place() {
             return;
         }
         let ticket = self.early_ticket.take().map_or_else(|| self.join_queue(), |ticket| *ticket);
         self.ticket_id = Some(ticket.id());
+        let is_fetched = |it: &FetchResult| it.0 == self.assignment.revision;
+        if !self.fetch.result.as_ref().is_some_and(is_fetched)
+            && let Some(source) = self.node.homes.awaited_source(&self.id, &self.assignment)
+        {
+            return self.begin_fetch(ticket, source);
+        }
+        if self.awaits_build() {
+            return;
+        }
         let group = self.group.clone();
         let class = self.class.clone();
         let id = self.id.clone();

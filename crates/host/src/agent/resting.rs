@@ -12,6 +12,7 @@
 //! ```
 
 use std::{
+    future::pending,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     path::Path,
     sync::{Arc, atomic::Ordering},
@@ -24,30 +25,24 @@ use fleet_proto::{
     host::Assignment,
     v1::{ChannelStatus, Resources, agent_spec::Idle},
 };
-use fleet_runtime::clock;
+use fleet_runtime::{clock, shares::on_thread};
 use fleet_supervision::{
     Event, State,
     rest::{Event as RestEvent, State as RestState, Stopper},
 };
 use fleet_types::limits::IDLE_AFTER_SECONDS_DEFAULT;
-use futures::FutureExt;
-use tokio::{
-    runtime::Handle,
-    sync::SemaphorePermit,
-    task::spawn_blocking,
-    time::{Instant, sleep},
-};
-use tokio_util::sync::CancellationToken;
+use futures::{FutureExt, future::Either};
+use tokio::time::{Instant, sleep};
 
 use crate::{
     agent::{
         Pending, Task,
-        context::{ClassContext, NodeState},
+        context::ClassContext,
         customers::Customers,
         idling::Step,
         rest_note::RestNote,
         sleep::{Sleep, Talk},
-        start::until_lease_ends,
+        start::{until_lease_ends, within_lease},
     },
     homes::{demands::Run, marks::Mark},
     node::rest::Rest,
@@ -130,10 +125,10 @@ async fn await_copy(talk: &Talk, rest: &Rest) -> Result<(), String> {
 }
 
 /// Waits until the agent may use the disk. A called agent does not wait for hundreds of others.
-async fn await_turn<'a>(node: &'a NodeState, rest: &Rest) -> Option<SemaphorePermit<'a>> {
+async fn await_turn<T>(turn: impl Future<Output = T>, rest: &Rest) -> Option<T> {
     tokio::select! {
         biased;
-        turn = node.rests.disk_turns.acquire() => turn.ok(),
+        turn = turn => Some(turn),
         () = rest.until(|state| state != RestState::Stopped) => None,
     }
 }
@@ -142,16 +137,21 @@ async fn await_turn<'a>(node: &'a NodeState, rest: &Rest) -> Option<SemaphorePer
 /// start reports any failure.
 async fn arrive(talk: Talk, class: Arc<ClassContext>, rest: Arc<Rest>) -> Option<RestNote> {
     let Talk { node, id, assignment } = talk;
-    let _turn: Option<SemaphorePermit<'_>> = await_turn(&node, &rest).await;
+    // A fetch waits for another node, so it must not hold one of the few turns for the disk.
+    let _turn = match node.homes.awaited_source(&id, &assignment) {
+        Some(source) => {
+            let turn = node.homes.first_copies.take((id.fleet.clone(), source), pending());
+            Either::Left(await_turn(turn, &rest).await)
+        }
+        None => Either::Right(await_turn(node.rests.disk_turns.take(&id.fleet), &rest).await),
+    };
     if rest.state() == RestState::Off {
         return None;
     }
     let _starting: Mark<'_> = node.homes.starting.mark(&id);
-    let transfer: CancellationToken = CancellationToken::new();
-    let _cancel = transfer.clone().drop_guard();
-    let (state, id, runtime) = (node.clone(), id.clone(), Handle::current());
+    within_lease(&class, node.homes.arrive(&id, &assignment, None)).await.ok()?;
+    let (state, id) = (node.clone(), id.clone());
     let read = move || {
-        state.homes.arrive(&id, &assignment, &runtime, &transfer).ok()?;
         let note: RestNote = RestNote::read(Path::new(&home(&id)), assignment.uid)?;
         state.homes.note_start(&id, &assignment).ok().map(|()| note)
     };
@@ -161,9 +161,9 @@ async fn arrive(talk: Talk, class: Arc<ClassContext>, rest: Arc<Rest>) -> Option
 /// Writes the note, and has the keepers copy it.
 async fn store(talk: Talk, rest: Arc<Rest>, note: RestNote) {
     let Talk { node, id, assignment } = talk;
-    let _turn: Option<SemaphorePermit<'_>> = await_turn(&node, &rest).await;
+    let _turn = await_turn(node.rests.disk_turns.take(&id.fleet), &rest).await;
     let home: String = home(&id);
-    if let Ok(Err(error)) = spawn_blocking(move || note.write(Path::new(&home))).await {
+    if let Ok(Err(error)) = on_thread(&id.fleet, move || note.write(Path::new(&home))).await {
         tracing::warn!(agent = %id, %error, "cannot note the rest; a new daemon will start the agent");
     }
     node.homes.demands.start_round(&(id, assignment.generation));
@@ -177,7 +177,7 @@ async fn remove_note(talk: Talk) {
     let remove = move || {
         RestNote::read(Path::new(&home), uid).map(|_| RestNote::remove(Path::new(&home), uid))
     };
-    match spawn_blocking(remove).await {
+    match on_thread(&id.fleet, remove).await {
         Ok(Some(Ok(()))) => _ = node.homes.demands.start_round(&(id, assignment.generation)),
         Ok(Some(Err(error))) => tracing::warn!(agent = %id, %error, "cannot end the rest"),
         Ok(None) | Err(_) => {}

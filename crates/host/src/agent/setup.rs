@@ -53,14 +53,14 @@ const CLEANUP: SetupRun = SetupRun { timeout_ms: 300_000, has_succeeded: true };
 ///
 /// The values of secrets are left out, so that a new key needs no server of packages. So are files
 /// that are written once, because they belong to the agent.
-fn digest_of_inputs(spec: &AgentSpec, files: &BTreeMap<String, File>) -> String {
+fn digest_of_inputs(spec: &AgentSpec, files: &BTreeMap<String, File>, build: &str) -> String {
     let command = spec.setup.as_ref().map(|setup| &setup.command);
     let texts = serde_json::json!([command, spec.version, spec.environment]).to_string();
     let files = files.iter().filter(|(_, file)| !file.once).flat_map(|(path, file)| {
         let mode = if file.executable { "x" } else { "" };
         [path.as_bytes(), mode.as_bytes(), file.content.as_slice()]
     });
-    digest(files.chain([texts.as_bytes()]))
+    digest(files.chain([texts.as_bytes()]).chain((!build.is_empty()).then_some(build.as_bytes())))
 }
 
 /// Prepares the launch of an agent, or of its setup if a run is returned. This blocks.
@@ -98,7 +98,7 @@ pub(super) fn prepare(
         });
     };
     let setup = parse(setup.clone()).map_err(|it| Refusal::new(Fault::Lasting, it.message()))?;
-    let inputs = digest_of_inputs(spec, files);
+    let inputs = digest_of_inputs(spec, files, &assignment.build);
     let place = format!("{} {} {}", node.context.cluster, node.context.node, assignment.uid);
     let stamp = digest([inputs.as_bytes(), place.as_bytes()]);
     if holds(&format!("{FOLDER}/current"), STAMP_FILE, &stamp) {
@@ -141,6 +141,6 @@ mod tests {
         };
         let file = |once| File { content: b"text".into(), once, ..File::default() };
         let files = [("code".into(), file(false)), ("notes".into(), file(true))].into();
-        assert_eq!(digest_of_inputs(&spec, &files), "6baad5bc6534d7410f712e25e4702d6e");
+        assert_eq!(digest_of_inputs(&spec, &files, ""), "6baad5bc6534d7410f712e25e4702d6e");
     }
 }

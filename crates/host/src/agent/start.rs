@@ -13,26 +13,26 @@ use fleet_definition::{
     launch_plan::{Plan, Prepared, Refusal, block, overlay},
     versions::Installed,
 };
+use fleet_home::CopyLabel;
 use fleet_process::{
     Child, Group, GroupError, LaunchSpec, LeaseCheck, LogFile, holders, signal_or_code,
 };
 use fleet_proto::{convert::api::home, host::Assignment, v1::File};
 use fleet_supervision::{Fault, SetupRun};
 use fleet_types::{AgentId, ResourceLimits};
-use tokio::runtime::Handle;
-use tokio_util::sync::CancellationToken;
 
 use crate::{
     agent::{
         bot_files,
         context::{ClassContext, NodeState},
+        erasures::{self, Question},
         memory::{limit_swap, with_default_limit},
         preflight,
         rest_note::RestNote,
         setup,
         start_key::StartKey,
     },
-    homes::marks::Mark,
+    homes::{arrival::on_disk, marks::Mark},
     lease::{egress::keep_from_metadata, network},
     node::{home_files, log_watch::last_words},
 };
@@ -68,6 +68,14 @@ pub(crate) async fn until_lease_ends<T: Send + 'static>(
     class: &ClassContext,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Refusal> {
+    within_lease(class, on_disk(move || Ok(work()))).await
+}
+
+/// Like [`until_lease_ends`], for `work` in several steps.
+pub(super) async fn within_lease<T>(
+    class: &ClassContext,
+    work: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
     let refused = |why: String, fault| Refusal::new(fault, why);
     let mut lease = class.guard.watch();
     let over = async {
@@ -78,9 +86,7 @@ pub(crate) async fn until_lease_ends<T: Send + 'static>(
         let _ = lease.wait_for(Option::is_none).await;
     };
     tokio::select! {
-        done = crate::homes::turns::apart(work) => {
-            done.map_err(|e| refused(e.to_string(), Fault::Agent))
-        }
+        done = work => done,
         // Do not retry automatically, because every attempt that hangs occupies a thread.
         () = tokio::time::sleep(PREPARING_MAX) => {
             let seconds = PREPARING_MAX.as_secs();
@@ -106,7 +112,14 @@ pub(crate) struct Start {
     pub(crate) log: LogFile,
     /// Version of the runtime that the agent ran last; none if it is unknown.
     pub(crate) used_version: Option<String>,
+    /// Reason why the agent's build has failed; empty if it has not.
+    pub(crate) build_failure: String,
+    /// The result of a fetch of the HOME that has preceded this start.
+    pub(crate) fetched: Fetched,
 }
+
+/// The label of the copy that a fetch has brought; none without a fetch.
+pub(crate) type Fetched = Result<Option<CopyLabel>, Refusal>;
 
 /// Limits in force for an agent's control groups.
 pub(crate) struct Limited {
@@ -211,7 +224,11 @@ fn give_files(
 }
 
 /// Refuses an agent of a fleet with bounds on a node that would leave other fleets open to it.
-fn check_confinement(is_bounded: bool, has_landlock: bool, separates: bool) -> Result<(), Refusal> {
+pub(crate) fn check_confinement(
+    is_bounded: bool,
+    has_landlock: bool,
+    separates: bool,
+) -> Result<(), Refusal> {
     let lack: &str = match (has_landlock, separates) {
         (false, _) if is_bounded => "Landlock",
         (_, false) if is_bounded => "the separation of fleets",
@@ -249,50 +266,74 @@ fn prepare(
     }
     prepared.preflight = prepared.preflight.filter(|_| needs_check);
     give_files(node, &files, assignment, &prepared.plan.home)?;
-    super::erasures::prepare(node, id, assignment)?;
-    node.homes.note_start(id, assignment)?;
-    check_ports(assignment)?;
     Ok((prepared, setup))
+}
+
+/// Takes the last steps of a preparation. This blocks.
+fn conclude(node: &NodeState, id: &AgentId, assignment: &Assignment) -> Result<(), Refusal> {
+    super::build::note_start(id, assignment);
+    node.homes.note_start(id, assignment)?;
+    check_ports(assignment)
+}
+
+/// Brings the HOME and prepares it. Returns the launch, and the version of the runtime.
+async fn bring_and_prepare(
+    node: Arc<NodeState>,
+    start: &mut Start,
+) -> Result<((Prepared, Option<SetupRun>), String), Refusal> {
+    let (id, assignment) = (start.id.clone(), start.assignment.clone());
+    let missing = assignment.secrets.as_ref().and_then(|_| node.secrets.missing(assignment.uid));
+    if let Some(why) = missing {
+        return Err(Refusal::new(Fault::Node, why));
+    }
+    let fetched: Option<CopyLabel> = std::mem::replace(&mut start.fetched, Ok(None))?;
+    node.homes.arrive(&id, &assignment, fetched).await?;
+    let (used_version, repair, crashes) = (start.used_version.take(), start.repair, start.crashes);
+    let (state, agent, given) = (node.clone(), id.clone(), assignment.clone());
+    let build_failure: String = std::mem::take(&mut start.build_failure);
+    let (prepared, question) = on_disk(move || {
+        keep_from_metadata(given.uid);
+        super::build::check(&agent, &given, &build_failure)?;
+        let installed = state.installed(&agent, &given, used_version)?;
+        let prepared = prepare(&state, &agent, &given, &installed, repair, crashes)?;
+        let question: Option<Question> = erasures::prepare(&state, &agent, &given)?;
+        if question.is_none() {
+            conclude(&state, &agent, &given)?;
+        }
+        Ok(((prepared, installed.version), question))
+    })
+    .await?;
+    if let Some(question) = question {
+        question.settle(&node).await?;
+        on_disk(move || conclude(&node, &id, &assignment)).await?;
+    }
+    Ok(prepared)
 }
 
 /// Prepares an agent and starts its process.
 pub(crate) async fn launch(
     node: Arc<NodeState>,
     class: Arc<ClassContext>,
-    start: Start,
+    mut start: Start,
 ) -> Result<Launched, Refusal> {
-    let Start { id, assignment, number, crashes, repair, group, limited, log, used_version } =
-        start;
+    let (id, given) = (start.id.clone(), start.assignment.clone());
     let of_node = |why: String| Refusal::new(Fault::Node, why);
     let _starting: Mark<'_> = node.homes.starting.mark(&id);
-    let renewed: bool = empty_and_renew(&group)
+    let renewed: bool = empty_and_renew(&start.group)
         .await
         .map_err(|e| of_node(format!("making its control group: {e}")))?;
     let key = StartKey {
         agent: id.clone(),
-        generation: assignment.generation,
-        restarts: assignment.restarts,
-        start: number,
+        generation: given.generation,
+        restarts: given.restarts,
+        start: start.number,
         salt: rand::random(),
-        uid: assignment.uid,
-        log: Some(std::fs::metadata(log.path()).map_or(0, |about| about.len())),
+        uid: given.uid,
+        log: Some(std::fs::metadata(start.log.path()).map_or(0, |about| about.len())),
     };
-    let (state, runtime, given) = (node.clone(), Handle::current(), assignment.clone());
-    // Ends a transfer of HOME that nobody waits for any more.
-    let transfer = CancellationToken::new();
-    let _cancel = transfer.clone().drop_guard();
-    let prepared = until_lease_ends(&class, move || {
-        keep_from_metadata(assignment.uid);
-        let missing =
-            assignment.secrets.as_ref().and_then(|_| state.secrets.missing(assignment.uid));
-        if let Some(why) = missing {
-            return Err(Refusal::new(Fault::Node, why));
-        }
-        state.homes.arrive(&id, &assignment, &runtime, &transfer)?;
-        let installed = state.installed(&id, &assignment, used_version)?;
-        Ok((prepare(&state, &id, &assignment, &installed, repair, crashes)?, installed.version))
-    });
-    let ((prepared, setup), version) = prepared.await??;
+    let preparing = Box::pin(bring_and_prepare(node.clone(), &mut start));
+    let ((prepared, setup), version) = within_lease(&class, preparing).await?;
+    let Start { number, repair, group, limited, log, .. } = start;
     // With the key of a helper, a new daemon never takes the setup for the agent.
     let key = StartKey { start: if setup.is_some() { 0 } else { number }, ..key };
     let Prepared { mut launch, repair: command, preflight, refused_edits, plan, .. } = prepared;

@@ -75,9 +75,15 @@ impl Task {
         if self.is_resting() {
             return String::new();
         }
+        if self.building.end.is_some() {
+            return fleet_proto::convert::build::AWAITED.into();
+        }
         let mut message = self.life.message().to_owned();
         if let Some(ticket) = self.ticket_id.filter(|_| self.life.state() == State::Waiting) {
             message = self.node.start_queue.describe(ticket);
+        }
+        if self.fetch.work.is_some() {
+            message = "waits for its HOME from its previous node".into();
         }
         if self.life.is_start_extended() {
             message = format!("gets more time, because it has waited for a processor: {message}");

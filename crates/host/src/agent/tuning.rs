@@ -18,6 +18,7 @@ use fleet_proto::{
     host::Assignment,
     v1::{ChannelStatus, MissingTuning, ModelProperties, channel_status::State as ChannelState},
 };
+use fleet_runtime::shares::on_thread;
 use fleet_supervision::State;
 use fleet_types::AgentId;
 use serde_json::Value;
@@ -115,8 +116,9 @@ impl Task {
         let assignment: Arc<Assignment> = self.assignment.clone();
         let version: Option<String> = self.version.clone();
         self.tuned.reading = Some(Box::pin(async move {
+            let fleet = id.fleet.clone();
             let read = move || read(&node, &id, &assignment, version.as_deref());
-            Box::new(tokio::task::spawn_blocking(read).await.ok().flatten().unwrap_or_default())
+            Box::new(on_thread(&fleet, read).await.ok().flatten().unwrap_or_default())
         }));
     }
 

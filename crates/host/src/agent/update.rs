@@ -249,6 +249,8 @@ impl Task {
             limited: None,
             log: self.log.clone(),
             used_version: self.version.clone(),
+            build_failure: String::new(),
+            fetched: Ok(None),
         };
         let (node, class) = (self.node.clone(), self.class.clone());
         self.updating = Some(Box::pin(async move {

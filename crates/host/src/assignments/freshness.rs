@@ -35,6 +35,9 @@ pub enum AssignError {
     /// The kernel has refused the rules for the ports of an agent.
     #[error("cannot update the port filter")]
     PortFilter(#[source] io::Error),
+    /// A HOME of an earlier cluster still has a uid that a new agent may get.
+    #[error("cannot give the HOMEs of an earlier cluster to root: repair or remove that folder")]
+    OldHomes(#[source] io::Error),
     /// A control group could not be created.
     #[error(transparent)]
     Group(#[from] GroupError),

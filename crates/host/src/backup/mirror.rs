@@ -13,14 +13,14 @@ use fleet_proto::{
 };
 use fleet_runtime::clock;
 use fleet_types::AgentId;
-use tokio::runtime::{EnterGuard, Handle};
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use crate::{
     homes::{
         backup_files::{Indexes, mirrors},
-        copying::{CopyError, HOME_NOT_READ, Remote},
+        copying::{CopyError, HOME_NOT_READ, Remote, unpack},
         pacing::Pacing,
     },
     host::{Host, standstill::Standstill},
@@ -141,8 +141,6 @@ pub(super) fn fetch(
     agent: &AgentId,
     home: &FetchedHome,
 ) -> Result<Fetched, CopyError> {
-    // A new connection needs the async runtime, and the thread of a backup belongs to none.
-    let _runtime: EnterGuard<'_> = runtime.enter();
     let state: Point = home.state.clone().unwrap_or_default();
     let source: &HomeSource = &home.source.clone().unwrap_or_default();
     let mirror: HomeStore = mirrors().of(agent);
@@ -153,12 +151,12 @@ pub(super) fn fetch(
     // the updates of a copy that this node keeps of the same HOME.
     let from = |point: &str| -> Result<Fetched, CopyError> {
         let at_ms: u64 = if point == "home" { clock::now().0 } else { state.at_ms };
-        let remote: Remote<'_> = Remote {
-            agent,
+        let remote: Remote = Remote {
+            agent: agent.clone(),
             uid: state.uid,
-            runtime: home.home.as_ref().map_or("", |it| &it.runtime),
-            source,
-            point,
+            runtime: home.home.as_ref().map(|it| it.runtime.clone()).unwrap_or_default(),
+            source: source.clone(),
+            point: point.into(),
             replaces_newer: true,
         };
         let mut receiver: Receiver = mirror.receive(state.uid)?;
@@ -168,7 +166,9 @@ pub(super) fn fetch(
             Ok(())
         })?;
         let mut left_out: Vec<String> = Vec::new();
-        host.homes().sync(runtime, cancelled, &remote, requests, |mut response| {
+        let mut responses = runtime.block_on(host.homes().sync(cancelled, &remote, requests))?;
+        while let Some(response) = runtime.block_on(responses.receive())? {
+            let mut response: SyncResponse = unpack(response)?;
             left_out.append(&mut response.left_out);
             if let Some(end) = &mut response.end {
                 // The worker names no generation for a state of an earlier cluster, whose uid is 0.
@@ -178,8 +178,8 @@ pub(super) fn fetch(
                 }
                 *end = SyncEnd { generation: state.generation, line: LINE, continues: 0, ..*end };
             }
-            Ok(receiver.add(response)?)
-        })?;
+            receiver.add(response)?;
+        }
         receiver.finish()?;
         Ok(Fetched { at_ms, left_out })
     };

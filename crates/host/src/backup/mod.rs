@@ -22,17 +22,11 @@ mod odd_trees;
 mod relay;
 mod upload;
 
-use std::{
-    collections::BTreeSet,
-    error::Error,
-    fs,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, error::Error, fs, path::PathBuf};
 
 use fleet_home::{HomeStore, StoreError};
 use fleet_proto::{
-    convert::{api::HOMES, host::parse_agent},
+    convert::host::parse_agent,
     error::target_failed,
     host::{
         BackUpHomesRequest, BackUpHomesResponse, BackedUpHome, CheckRepositoryRequest,
@@ -64,13 +58,10 @@ pub(crate) async fn check(
     let check = move |cancelled| {
         let restic = Restic::new(request.repository.unwrap_or_default(), cancelled)?;
         let repository_id = restic.id()?;
-        let device = |path: &Path| fs::metadata(path).ok().map(|about| about.dev());
-        let own = [HOMES, "/"].map(|path| device(Path::new(path)));
-        let is_on_own_disk = restic.folder().is_some_and(|folder| own.contains(&device(folder)));
         let refused_write = restic.try_object()?.unwrap_or_default();
         Ok(CheckRepositoryResponse {
             repository_id,
-            is_on_own_disk,
+            is_on_own_disk: restic.is_on_own_disk(),
             has_tried_object: true,
             refused_write,
         })
@@ -177,6 +168,11 @@ impl Staging<'_> {
                 Some((_, index)) if self.mirrored.contains(&agent) => index.left_out(),
                 _ => self.host.homes().kept.left_out(&agent),
             };
+            // Without its index, the next update of a mirror only takes longer.
+            let memory = &self.host.homes().serving.mirror_memory;
+            if self.indexes.get_mut(&agent).is_some_and(|it| !it.1.claim(memory, &agent.fleet)) {
+                self.indexes.remove(&agent);
+            }
             homes.push(BackedUpHome { agent: Some(key), state, problem, left_out, lacks_room });
         }
         self.drop_other_mirrors(batches);

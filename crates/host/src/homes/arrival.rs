@@ -8,18 +8,22 @@
 //! An agent whose HOME is missing does not start. The host reports that, and the leader chooses a
 //! copy. [`Start`] has the rule.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant, SystemTime},
+};
 
 use fleet_definition::launch_plan::Refusal;
-use fleet_home::{HomeLabel, HomeStore, StoreError, room::Purpose};
+use fleet_home::{CopyLabel, HomeLabel, HomeStore, StoreError, room::Purpose};
 use fleet_proto::{
     error::reason,
     host::{Assignment, HomeSource},
     v1::home_policy::Mode,
 };
+use fleet_runtime::shares::apart;
 use fleet_supervision::Fault;
-use fleet_types::{AgentId, Owner, Start, StateNumber, limits::HOME_AGE_MAX_S};
-use tokio::runtime::Handle;
+use fleet_types::{AgentId, NodeId, Owner, Start, StateNumber, limits::HOME_AGE_MAX_S};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
@@ -63,20 +67,87 @@ fn is_silent(error: &CopyError) -> bool {
     status.code() == Code::Unavailable && reason(status).is_none()
 }
 
+/// Runs a step of a start, which needs no other node, on a thread that may block.
+pub(crate) async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
+) -> Result<T, Refusal> {
+    apart(work).await.map_err(|error| Refusal::new(Fault::Agent, error.to_string()))?
+}
+
+/// The work that remains until an agent has its HOME.
+enum Remaining {
+    Nothing,
+    /// Step 2, with the files on this node.
+    Choice {
+        has_run: bool,
+    },
+    /// Steps 1 and 2.
+    Fetch(HomeSource),
+}
+
 impl NodeHomes {
-    /// Makes sure that the agent finds its newest HOME. This blocks.
-    ///
-    /// # Errors
-    /// If the HOME cannot be fetched, or the files cannot be changed.
-    pub(crate) fn arrive(
+    /// Returns the other node from which this node has yet to fetch the agent's HOME.
+    pub(crate) fn awaited_source(
         &self,
         agent: &AgentId,
         assignment: &Assignment,
-        runtime: &Handle,
-        cancelled: &CancellationToken,
+    ) -> Option<NodeId> {
+        let source: NodeId = NodeId(assignment.home_source.as_ref()?.node_id);
+        (source != self.node && self.is_awaited(agent, assignment)).then_some(source)
+    }
+
+    /// Takes step 1 ahead of [`NodeHomes::arrive`], and returns the label of the fetched copy.
+    ///
+    /// # Errors
+    /// If the HOME cannot be fetched.
+    pub(crate) async fn fetch_ahead(
+        self: &Arc<Self>,
+        agent: &AgentId,
+        assignment: &Arc<Assignment>,
+    ) -> Result<Option<CopyLabel>, Refusal> {
+        let (homes, id, given) = (self.clone(), agent.clone(), assignment.clone());
+        let remaining: Remaining = on_disk(move || homes.begin_arrival(&id, &given)).await?;
+        let Remaining::Fetch(source) = remaining else { return Ok(None) };
+        Box::pin(self.fetch(agent, assignment, source)).await?;
+        Ok(self.copy(agent).map(|copy| copy.label))
+    }
+
+    /// Makes sure that the agent finds its newest HOME. Skips step 1 if the copy here is still the
+    /// one that was `fetched` for this assignment.
+    ///
+    /// # Errors
+    /// If the HOME cannot be fetched, or the files cannot be changed.
+    pub(crate) async fn arrive(
+        self: &Arc<Self>,
+        agent: &AgentId,
+        assignment: &Arc<Assignment>,
+        fetched: Option<CopyLabel>,
     ) -> Result<(), Refusal> {
-        let (uid, generation) = (assignment.uid, assignment.generation);
-        let label = HomeLabel { uid, generation };
+        let (homes, id, given) = (self.clone(), agent.clone(), assignment.clone());
+        let without_fetch = move || -> Result<Option<HomeSource>, Refusal> {
+            let remaining: Remaining = homes.begin_arrival(&id, &given)?;
+            let is_fetched: bool = homes.copy(&id).is_some_and(|it| Some(it.label) == fetched);
+            match remaining {
+                Remaining::Nothing => {}
+                Remaining::Choice { has_run } => homes.choose_home(&id, &given, false, has_run)?,
+                Remaining::Fetch(_) if is_fetched => homes.choose_home(&id, &given, true, false)?,
+                Remaining::Fetch(source) => return Ok(Some(source)),
+            }
+            Ok(None)
+        };
+        let Some(source) = on_disk(without_fetch).await? else { return Ok(()) };
+        Box::pin(self.fetch(agent, assignment, source)).await?;
+        let (homes, id, given) = (self.clone(), agent.clone(), assignment.clone());
+        on_disk(move || homes.choose_home(&id, &given, true, false)).await
+    }
+
+    /// Clears the way for the agent's HOME. This blocks.
+    fn begin_arrival(
+        &self,
+        agent: &AgentId,
+        assignment: &Assignment,
+    ) -> Result<Remaining, Refusal> {
+        let label = HomeLabel { uid: assignment.uid, generation: assignment.generation };
         if self.is_replacing(agent) {
             return Err(refused(
                 "an import, a restore or a removal in its HOME has not ended yet".into(),
@@ -86,35 +157,50 @@ impl NodeHomes {
             self.reread(agent);
         }
         if self.home_label(agent) == Some(label) {
-            return Ok(());
+            return Ok(Remaining::Nothing);
         }
         self.stop_keeping(agent);
         if assignment.purged_below_uid > 0 {
             self.erase(agent, assignment.purged_below_uid).map_err(|error| {
                 refused(format!("the HOME of the purged agent of its name is not erased: {error}"))
             })?;
+            self.erase_output(agent, assignment.purged_below_uid, true).map_err(|error| {
+                refused(format!("the log of the purged agent of its name is not erased: {error}"))
+            })?;
         }
         let has_run = follows(assignment) && self.starts.last(agent) == Some(label);
         let source = assignment.home_source.as_ref().filter(|source| source.node_id != self.node.0);
-        let source = source.filter(|_| !has_run);
-        if let Some(source) = source {
-            self.fetch(agent, assignment, source, runtime, cancelled)?;
-        }
+        let source: Option<HomeSource> = source.filter(|_| !has_run).cloned();
+        Ok(source.map_or(Remaining::Choice { has_run }, Remaining::Fetch))
+    }
+
+    /// Takes step 2. This blocks.
+    fn choose_home(
+        &self,
+        agent: &AgentId,
+        assignment: &Assignment,
+        is_fetched: bool,
+        has_run: bool,
+    ) -> Result<(), Refusal> {
+        let (uid, generation) = (assignment.uid, assignment.generation);
+        let label = HomeLabel { uid, generation };
         let [home, copy] = self.standings(agent, uid);
         let copy = copy.filter(|copy| follows(assignment) || copy.owner == Owner::Present);
         let lacks_chosen =
             || follows(assignment) && !self.has_chosen_state(agent, uid, assignment.home_number);
-        let start = match source {
-            Some(_) => Start::Copy,
-            None if lacks_chosen() => Start::Lost,
-            None => Start::with(home, copy, generation, has_run).expecting(assignment.expects_home),
+        let start = if is_fetched {
+            Start::Copy
+        } else if lacks_chosen() {
+            Start::Lost
+        } else {
+            Start::with(home, copy, generation, has_run).expecting(assignment.expects_home)
         };
         let is_damaged = || {
             self.finds_damage_at_start(agent)
                 .map_err(|error| refused(format!("the copy of its HOME cannot be read: {error}")))
         };
         if start == Start::Copy && is_damaged()? {
-            if source.is_some() {
+            if is_fetched {
                 return Err(refused(
                     "the copy of its HOME is damaged, and is fetched again".into(),
                 ));
@@ -195,29 +281,26 @@ impl NodeHomes {
     }
 
     /// Fetches the newest HOME from the node that the leader named.
-    fn fetch(
-        &self,
+    async fn fetch(
+        self: &Arc<Self>,
         agent: &AgentId,
         assignment: &Assignment,
-        source: &HomeSource,
-        runtime: &Handle,
-        cancelled: &CancellationToken,
+        source: HomeSource,
     ) -> Result<(), Refusal> {
-        let name = assignment.spec.as_ref().map_or("", |spec| spec.runtime.as_str());
         let remote = Remote {
-            agent,
+            agent: agent.clone(),
             uid: assignment.uid,
-            runtime: name,
+            runtime: assignment.spec.as_ref().map(|spec| spec.runtime.clone()).unwrap_or_default(),
             source,
-            point: "",
+            point: String::new(),
             replaces_newer: true,
         };
         let mut silent_since = None;
         loop {
-            match self.update(runtime, cancelled, &remote) {
+            match self.update(&CancellationToken::new(), &remote).await {
                 // The agent has stopped there, but that node may not have noticed yet.
                 Ok(end) if !end.r#final && end.generation + 1 == assignment.generation => {
-                    std::thread::sleep(STOPPING_PAUSE);
+                    sleep(STOPPING_PAUSE).await;
                 }
                 Ok(_) => return Ok(()),
                 Err(CopyError::Call(status))
@@ -232,12 +315,12 @@ impl NodeHomes {
                         && silent_since.get_or_insert_with(Instant::now).elapsed()
                             < SILENCE_MAX =>
                 {
-                    std::thread::sleep(SILENCE_PAUSE);
+                    sleep(SILENCE_PAUSE).await;
                 }
                 // The copy here may be older than a keeper's copy. If the node is lost, the leader
                 // chooses among all copies, and states the loss.
                 Err(error) => {
-                    let node = source.node_id;
+                    let node = remote.source.node_id;
                     return Err(refused(format!(
                         "its HOME cannot be fetched from node {node}: {error}"
                     )));

@@ -1,12 +1,15 @@
 //! Fetches the changes of a HOME from another node, once.
+//!
+//! An update waits for the other node without a thread. It takes one for each step on the disk.
 
 use std::{
     io,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use fleet_home::{
-    Abilities, StoreError,
+    Abilities, Receiver, StoreError,
     room::{NoRoom, Purpose},
 };
 use fleet_proto::home::{
@@ -17,11 +20,11 @@ use fleet_proto::{
     convert::host::{parse_state_number, state_number},
     host::HomeSource,
 };
+use fleet_runtime::shares::apart;
 use fleet_types::{AgentId, NodeId, StateNumber};
 use prost::Message;
-use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status};
+use tonic::{Code, Status, Streaming, transport::Channel};
 
 use crate::homes::table::NodeHomes;
 
@@ -35,7 +38,7 @@ pub(crate) const HOME_NOT_READ: &str = "HOME_NOT_READ";
 pub(super) const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 /// Longest time to wait for a part of an answer. The other node reads HOME meanwhile.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(60);
 
 /// Error of a copy that was not brought up to date.
 #[derive(Debug, thiserror::Error)]
@@ -68,19 +71,20 @@ impl CopyError {
 }
 
 /// A HOME on another node.
-pub(crate) struct Remote<'a> {
-    pub(crate) agent: &'a AgentId,
+#[derive(Clone)]
+pub(crate) struct Remote {
+    pub(crate) agent: AgentId,
     pub(crate) uid: u32,
     /// Runtime of the agent, whose definition says what is not copied.
-    pub(crate) runtime: &'a str,
-    pub(crate) source: &'a HomeSource,
+    pub(crate) runtime: String,
+    pub(crate) source: HomeSource,
     /// Name of an earlier state; empty for the present one.
-    pub(crate) point: &'a str,
+    pub(crate) point: String,
     /// True if a HOME on this node makes room for the copy even if the HOME is newer.
     pub(crate) replaces_newer: bool,
 }
 
-impl Remote<'_> {
+impl Remote {
     /// Returns the first message of a call that builds on the response `base`.
     pub(crate) fn start(&self, base: u64, abilities: Abilities) -> SyncStart {
         SyncStart {
@@ -91,8 +95,8 @@ impl Remote<'_> {
             generation_min: self.source.generation_min,
             permission: self.source.permission.clone(),
             base,
-            point: self.point.into(),
-            runtime: self.runtime.into(),
+            point: self.point.clone(),
+            runtime: self.runtime.clone(),
             inherits: self.replaces_newer,
             is_first: false,
             copy_number: None,
@@ -104,25 +108,79 @@ impl Remote<'_> {
     }
 }
 
-/// Waits for `call` on the async runtime, unless the copy is cancelled.
-fn wait<T>(
-    runtime: &Handle,
+/// Hears of a state as soon as the agent would continue with it after a power cut of both nodes.
+pub(super) type OnSafe = Arc<dyn Fn(&SyncEnd) + Send + Sync>;
+
+/// A value with open files, which only threads that may block use and drop.
+pub(super) struct OnDisk<T: Send + 'static>(Option<T>);
+
+impl<T: Send + 'static> OnDisk<T> {
+    pub(super) fn new(value: T) -> Self {
+        Self(Some(value))
+    }
+
+    /// Returns the value. Call this in a [`step`].
+    pub(super) fn into_inner(mut self) -> T {
+        self.0.take().expect("only this function and the drop take the value")
+    }
+}
+
+impl<T: Send + 'static> Drop for OnDisk<T> {
+    fn drop(&mut self) {
+        if let Some(value) = self.0.take() {
+            apart(move || drop(value));
+        }
+    }
+}
+
+/// Runs `work`, which needs no other node, on a thread that may block.
+pub(super) async fn step<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, CopyError> + Send + 'static,
+) -> Result<T, CopyError> {
+    apart(work).await.map_err(|_| CopyError::Short)?
+}
+
+/// Waits for a part of an answer, unless the copy is cancelled.
+async fn wait<T>(
     cancelled: &CancellationToken,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, CopyError> {
-    runtime.block_on(async {
-        tokio::select! {
-            result = tokio::time::timeout(ANSWER_MAX, call) => {
-                let late = |_| Status::unavailable("no answer; its disk may hang");
-                Ok(result.map_err(late)??)
-            }
-            () = cancelled.cancelled() => Err(CopyError::Cancelled),
+    let result = cancelled.run_until_cancelled(tokio::time::timeout(ANSWER_MAX, call)).await;
+    let late = |_| Status::unavailable("no answer; its disk may hang");
+    Ok(result.ok_or(CopyError::Cancelled)?.map_err(late)??)
+}
+
+/// The answer of the other node.
+pub(crate) struct Responses {
+    stream: Streaming<SyncResponse>,
+    cancelled: CancellationToken,
+}
+
+impl Responses {
+    /// Returns the next response, which still needs [`unpack`].
+    pub(crate) async fn receive(&mut self) -> Result<Option<SyncResponse>, CopyError> {
+        wait(&self.cancelled, self.stream.message()).await
+    }
+
+    /// Passes each response to `take`, in a [`step`].
+    pub(super) async fn fold<T: Send + 'static>(
+        mut self,
+        mut taker: OnDisk<T>,
+        take: fn(&mut T, SyncResponse) -> Result<(), CopyError>,
+    ) -> Result<OnDisk<T>, CopyError> {
+        while let Some(response) = self.receive().await? {
+            let add = move || {
+                let mut taker: T = taker.into_inner();
+                take(&mut taker, unpack(response)?).map(|()| OnDisk::new(taker))
+            };
+            taker = step(add).await?;
         }
-    })
+        Ok(taker)
+    }
 }
 
 /// Restores a response that was sent compressed.
-fn unpack(response: SyncResponse) -> Result<SyncResponse, CopyError> {
+pub(crate) fn unpack(response: SyncResponse) -> Result<SyncResponse, CopyError> {
     if response.packed.is_empty() {
         return Ok(response);
     }
@@ -135,95 +193,38 @@ fn unpack(response: SyncResponse) -> Result<SyncResponse, CopyError> {
     SyncResponse::decode(bytes.as_slice()).map_err(|_| CopyError::Short)
 }
 
-impl NodeHomes {
-    /// Makes the copy on this node equal to a HOME. This blocks.
-    pub(crate) fn update(
-        &self,
-        runtime: &Handle,
-        cancelled: &CancellationToken,
-        remote: &Remote<'_>,
-    ) -> Result<SyncEnd, CopyError> {
-        self.update_with(runtime, cancelled, remote, false, &|_| {})
-    }
+/// An update of a copy. All its methods block.
+struct Update {
+    homes: Arc<NodeHomes>,
+    remote: Remote,
+    began: Instant,
+    receiver: Receiver,
+    /// Number of the changes so far.
+    changes: u64,
+    end: Option<SyncEnd>,
+}
 
-    /// Like [`NodeHomes::update`]. Calls `on_safe`, perhaps twice, as soon as the agent would
-    /// continue with the new state after a power cut of both nodes. If it `may_defer`, the changes
-    /// may stay in the journal of the copy.
-    pub(super) fn update_with(
-        &self,
-        runtime: &Handle,
-        cancelled: &CancellationToken,
-        remote: &Remote<'_>,
-        may_defer: bool,
-        on_safe: &dyn Fn(&SyncEnd),
-    ) -> Result<SyncEnd, CopyError> {
-        let update = |builds_on_last| {
-            self.update_from(runtime, cancelled, remote, builds_on_last, may_defer, on_safe)
-        };
-        let updated = match update(true) {
-            Err(CopyError::Call(status)) if is_base_unknown(&status) => update(false),
-            result => result,
-        };
-        updated.inspect(on_safe)
-    }
-
-    /// Sends `requests` to the other node, and passes each response to `take`. This blocks.
-    pub(crate) fn sync(
-        &self,
-        runtime: &Handle,
-        cancelled: &CancellationToken,
-        remote: &Remote<'_>,
-        requests: Vec<Part>,
-        mut take: impl FnMut(SyncResponse) -> Result<(), CopyError>,
-    ) -> Result<(), CopyError> {
-        let channel = match requests.first() {
-            Some(Part::Start(start)) if start.is_first => self
-                .peers_of_first_copies
-                .channel(NodeId(remote.source.node_id), &remote.source.address)?,
-            _ => self.channel(remote.source)?,
-        };
-        let requests = requests.into_iter().map(|part| SyncRequest { part: Some(part) });
-        let mut client =
-            HomeCopyServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let call = client.sync(tokio_stream::iter(requests));
-        let mut responses = wait(runtime, cancelled, call)?.into_inner();
-        while let Some(response) = wait(runtime, cancelled, responses.message())? {
-            take(unpack(response)?)?;
-        }
-        Ok(())
-    }
-
-    /// Returns the number of the copy here, if a HOME that is behind that copy must not replace it.
-    fn number_to_keep(&self, remote: &Remote<'_>) -> Option<StateNumber> {
-        let given_up =
-            parse_state_number(remote.source.given_up.filter(|_| !remote.replaces_newer)?);
-        let copy = self.copy(remote.agent)?.label;
-        (copy.uid == remote.uid && copy.number() > given_up).then(|| copy.number())
-    }
-
-    /// Like [`NodeHomes::update`]. `builds_on_last` says whether the other node may remember its
-    /// last response.
-    fn update_from(
-        &self,
-        runtime: &Handle,
-        cancelled: &CancellationToken,
-        remote: &Remote<'_>,
+impl Update {
+    /// Opens the copy, and returns the requests, too. `builds_on_last` says whether the other node
+    /// may remember its last response.
+    fn begin(
+        homes: Arc<NodeHomes>,
+        remote: Remote,
         builds_on_last: bool,
         may_defer: bool,
-        on_safe: &dyn Fn(&SyncEnd),
-    ) -> Result<SyncEnd, CopyError> {
+    ) -> Result<(OnDisk<Self>, Vec<Part>), CopyError> {
         let began = Instant::now();
         let is_arrival: bool = remote.replaces_newer && remote.point.is_empty();
         let purpose: Purpose = if is_arrival { Purpose::Start } else { Purpose::Cluster };
-        let store = self.of(remote.agent).writing_for(purpose);
-        let mut receiver = if may_defer && builds_on_last {
+        let store = homes.of(&remote.agent).writing_for(purpose);
+        let receiver: Receiver = if may_defer && builds_on_last {
             store.receive_deferring(remote.uid)?
         } else {
             store.receive(remote.uid)?
         };
         let base = if builds_on_last { receiver.base() } else { 0 };
-        let is_first = self.copy(remote.agent).is_none();
-        let copy_number = self.number_to_keep(remote).map(state_number);
+        let is_first = homes.copy(&remote.agent).is_none();
+        let copy_number = homes.number_to_keep(&remote).map(state_number);
         let start = SyncStart { is_first, copy_number, ..remote.start(base, receiver.abilities()) };
         let mut requests = vec![Part::Start(start)];
         if base == 0 {
@@ -232,44 +233,123 @@ impl NodeHomes {
                 Ok(())
             })?;
         }
-        let (mut is_changed, mut end) = (false, None);
-        self.sync(runtime, cancelled, remote, requests, |response| {
-            is_changed |= !response.changes.is_empty();
-            if response.end.is_some() {
-                self.kept.note_left_out(remote.agent, &response.left_out);
-            }
-            end = response.end.or(end);
-            Ok(receiver.add(response)?)
-        })?;
+        Ok((OnDisk::new(Self { homes, remote, began, receiver, changes: 0, end: None }), requests))
+    }
+
+    fn add(&mut self, response: SyncResponse) -> Result<(), CopyError> {
+        self.changes += response.changes.len() as u64;
+        self.homes.kept.note_response(&self.remote.agent, &response, self.changes);
+        self.end = response.end.or(self.end);
+        Ok(self.receiver.add(response)?)
+    }
+
+    fn finish(self, on_safe: &OnSafe) -> Result<SyncEnd, CopyError> {
+        let Self { homes, remote, began, receiver, changes, end } = self;
+        let agent: &AgentId = &remote.agent;
         let end = end.ok_or(CopyError::Short)?;
-        self.last_uses.note(remote.uid, end.used_at_ms);
-        let own = self.home_label(remote.agent).filter(|own| own.uid == remote.uid);
+        homes.last_uses.note(remote.uid, end.used_at_ms);
+        let own = homes.home_label(agent).filter(|own| own.uid == remote.uid);
         if !remote.replaces_newer && own.is_some_and(|own| own.generation >= end.generation) {
             return Err(CopyError::NoNewer);
         }
-        let label = self.copy(remote.agent).map(|copy| copy.label).filter(|label| {
+        let label = homes.copy(agent).map(|copy| copy.label).filter(|label| {
             (label.uid, label.is_final, label.generation, label.origin.line)
                 == (remote.uid, end.r#final, end.generation, end.line)
         });
-        if is_changed
+        if changes > 0
             || label
                 .is_none_or(|it| (it.base, it.epoch, it.round) != (end.base, end.epoch, end.round))
         {
             receiver.finish_with(|| {
                 // The leader chooses a copy by its label, so a new rank has to be there first.
                 if label.is_some() {
-                    self.note_synced(remote.agent, began);
-                    self.note_number(remote.agent, &end);
+                    homes.note_synced(agent, began);
+                    homes.note_number(agent, &end);
                     on_safe(&end);
                 }
             })?;
-            self.reread(remote.agent);
+            homes.reread(agent);
         } else {
             drop(receiver);
-            self.touch(remote.agent)?;
+            homes.touch(agent)?;
         }
-        self.note_synced(remote.agent, began);
+        homes.note_synced(agent, began);
+        on_safe(&end);
         Ok(end)
+    }
+}
+
+impl NodeHomes {
+    /// Makes the copy on this node equal to a HOME.
+    ///
+    /// `cancelled` ends only a wait for the other node. If the future is dropped instead, a step
+    /// that has begun goes on.
+    pub(crate) async fn update(
+        self: &Arc<Self>,
+        cancelled: &CancellationToken,
+        remote: &Remote,
+    ) -> Result<SyncEnd, CopyError> {
+        self.update_with(cancelled, remote, false, Arc::new(|_: &SyncEnd| {})).await
+    }
+
+    /// Like [`NodeHomes::update`], and calls `on_safe`, perhaps twice. If it `may_defer`, the
+    /// changes may stay in the journal of the copy.
+    pub(super) async fn update_with(
+        self: &Arc<Self>,
+        cancelled: &CancellationToken,
+        remote: &Remote,
+        may_defer: bool,
+        on_safe: OnSafe,
+    ) -> Result<SyncEnd, CopyError> {
+        let mut builds_on_last: bool = true;
+        loop {
+            let (homes, own): (Arc<Self>, Remote) = (self.clone(), remote.clone());
+            let begin = move || Update::begin(homes, own, builds_on_last, may_defer);
+            let (update, requests) = step(begin).await?;
+            let responses = match Box::pin(self.sync(cancelled, remote, requests)).await {
+                Err(CopyError::Call(status)) if builds_on_last && is_base_unknown(&status) => {
+                    builds_on_last = false;
+                    continue;
+                }
+                responses => responses?,
+            };
+            let update: OnDisk<Update> = Box::pin(responses.fold(update, Update::add)).await?;
+            return step(move || update.into_inner().finish(&on_safe)).await;
+        }
+    }
+
+    /// Sends `requests` to the other node.
+    pub(crate) async fn sync(
+        &self,
+        cancelled: &CancellationToken,
+        remote: &Remote,
+        requests: Vec<Part>,
+    ) -> Result<Responses, CopyError> {
+        let channel = match requests.first() {
+            Some(Part::Start(start)) if start.is_first => self
+                .peers_of_first_copies
+                .channel(NodeId(remote.source.node_id), &remote.source.address)?,
+            _ => self.channel(&remote.source)?,
+        };
+        let requests: Vec<SyncRequest> =
+            requests.into_iter().map(|part| SyncRequest { part: Some(part) }).collect();
+        let mut client =
+            HomeCopyServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let response = wait(cancelled, client.sync(tokio_stream::iter(requests))).await?;
+        Ok(Responses { stream: response.into_inner(), cancelled: cancelled.clone() })
+    }
+
+    /// Returns a connection for large transfers, which delay no round of a copy there.
+    pub(crate) fn bulk_link(&self, node: NodeId, address: &str) -> Result<Channel, Status> {
+        self.peers_of_first_copies.channel(node, address)
+    }
+
+    /// Returns the number of the copy here, if a HOME that is behind that copy must not replace it.
+    fn number_to_keep(&self, remote: &Remote) -> Option<StateNumber> {
+        let given_up =
+            parse_state_number(remote.source.given_up.filter(|_| !remote.replaces_newer)?);
+        let copy = self.copy(&remote.agent)?.label;
+        (copy.uid == remote.uid && copy.number() > given_up).then(|| copy.number())
     }
 }
 

@@ -57,7 +57,7 @@ impl NodeHomes {
                 removed => removed?,
             }
         }
-        task_logs::erase(data_dir, fleet)?;
+        task_logs::erase(data_dir, fleet.as_str())?;
         // The host confirms the purge next, so a power cut must not bring the files back.
         Ok(rustix::fs::syncfs(File::open(data_dir)?)?)
     }

@@ -9,18 +9,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fleet_home::HomeStore;
+use fleet_home::{HomeStore, PointReceiver};
 use fleet_proto::{
     convert::host::agent_key,
-    home::{KnownFiles, SyncStart, sync_request::Part},
+    home::{KnownFiles, SyncResponse, SyncStart, sync_request::Part},
     host::{EarlierStates, Histories, History, HomeSource, KeptCopy, Point},
 };
 use fleet_types::{AgentId, NodeId};
-use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use crate::homes::{
-    copying::{CopyError, Remote},
+    copying::{CopyError, OnDisk, Remote, step},
     marks::{Mark, Marks},
     table::NodeHomes,
 };
@@ -149,10 +148,10 @@ impl Fetching {
             let Some(source) = source else { continue };
             for point in points {
                 let party = (self.agent.fleet.clone(), NodeId(source.node_id));
-                let (fetching, source, state) = (self.clone(), source.clone(), point.name.clone());
-                let fetch = move || fetching.fetch(&source, &point);
-                let in_turn = self.homes.first_copies.run(party, pending(), fetch);
-                match self.cancelled.run_until_cancelled(in_turn).await?? {
+                let place = self.homes.first_copies.take(party, pending());
+                let _place = self.cancelled.run_until_cancelled(place).await?;
+                let state: String = point.name.clone();
+                match Box::pin(self.fetch(&source, point)).await {
                     Ok(()) => {}
                     Err(CopyError::Cancelled) => return None,
                     Err(error) if error.lacks_room() => {
@@ -169,24 +168,41 @@ impl Fetching {
         failed
     }
 
-    /// Fetches the earlier state `point` of another node, unless this node has it. This blocks.
-    fn fetch(&self, source: &HomeSource, point: &Point) -> Result<(), CopyError> {
-        let Self { homes, agent, order, cancelled, .. } = self;
-        let Some(mut receiver) = homes.of(agent).receive_point(point)? else { return Ok(()) };
-        let (uid, runtime) = (order.uid, order.runtime.as_str());
-        let remote =
-            Remote { agent, uid, runtime, source, point: &point.name, replaces_newer: false };
-        // The connection of first copies keeps the state's bytes out of the way of small updates.
-        let start = SyncStart { is_first: true, ..remote.start(0, receiver.abilities()) };
-        let mut requests = vec![Part::Start(start)];
-        receiver.known(&mut |known: KnownFiles| {
-            requests.push(Part::Known(known));
+    /// Fetches the earlier state `point` of another node, unless this node has it.
+    async fn fetch(&self, source: &HomeSource, point: Point) -> Result<(), CopyError> {
+        let (homes, agent): (Arc<NodeHomes>, AgentId) = (self.homes.clone(), self.agent.clone());
+        let remote = Remote {
+            agent: agent.clone(),
+            uid: self.order.uid,
+            runtime: self.order.runtime.clone(),
+            source: source.clone(),
+            point: point.name.clone(),
+            replaces_newer: false,
+        };
+        let (store, own): (HomeStore, Remote) = (homes.of(&agent), remote.clone());
+        let begin = move || -> Result<Option<_>, CopyError> {
+            let Some(receiver) = store.receive_point(&point)? else { return Ok(None) };
+            // The connection of first copies keeps the state out of the way of small updates.
+            let start = SyncStart { is_first: true, ..own.start(0, receiver.abilities()) };
+            let mut requests = vec![Part::Start(start)];
+            receiver.known(&mut |known: KnownFiles| {
+                requests.push(Part::Known(known));
+                Ok(())
+            })?;
+            Ok(Some((OnDisk::new(receiver), requests)))
+        };
+        let Some((receiver, requests)) = step(begin).await? else { return Ok(()) };
+        let responses = homes.sync(&self.cancelled, &remote, requests).await?;
+        let receiver: OnDisk<PointReceiver> = responses.fold(receiver, add).await?;
+        let finish = move || -> Result<(), CopyError> {
+            receiver.into_inner().finish()?;
+            homes.reread(&agent);
             Ok(())
-        })?;
-        let take = |response| Ok(receiver.add(&response)?);
-        homes.sync(&Handle::current(), cancelled, &remote, requests, take)?;
-        receiver.finish()?;
-        homes.reread(agent);
-        Ok(())
+        };
+        step(finish).await
     }
+}
+
+fn add(receiver: &mut PointReceiver, response: SyncResponse) -> Result<(), CopyError> {
+    Ok(receiver.add(&response)?)
 }

@@ -13,22 +13,21 @@ use fleet_home::room::{Purpose, on_disk};
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     error::reason,
-    home::SyncEnd,
+    home::{SyncEnd, SyncResponse},
     host::{AgentKey, EarlierStates, HomeReport, KeptCopy},
 };
 use fleet_types::{AgentId, NodeId};
 use tokio::{
-    runtime::Handle,
     sync::watch,
     time::{sleep, timeout},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::homes::{
-    copying::{CopyError, HOME_NOT_READ, Remote},
+    copying::{CopyError, HOME_NOT_READ, Remote, step},
     histories::Fetching,
     table::NodeHomes,
-    turns::Party,
+    turns::{Party, Turn},
 };
 
 /// Pause after an update that failed. It doubles up to the second value while updates fail after
@@ -39,8 +38,8 @@ const RETRY_MAX: Duration = Duration::from_secs(8);
 const JOURNAL_WAIT: Duration = Duration::from_millis(200);
 /// Pause between two checks for new earlier states.
 const POINTS_PAUSE: Duration = Duration::from_secs(600);
-/// Longest time for which the first copy of a new agent waits for the agent's first start.
-const FIRST_START_MAX: Duration = Duration::from_secs(10);
+/// Longest time for which the first copy of a new agent waits for the agent's first files.
+const FIRST_START_MAX: Duration = Duration::from_secs(20);
 
 /// Says whether a copy fits on the disk.
 #[derive(Default)]
@@ -68,6 +67,8 @@ struct Kept {
     problem: Arc<Mutex<String>>,
     /// Paths that the copy lacks, with the reasons.
     left_out: Vec<String>,
+    /// Number of the changes in the latest update, which may be under way.
+    changes: u64,
     /// Ends the task that updates the copy.
     _stop: DropGuard,
 }
@@ -90,9 +91,17 @@ impl KeptCopies {
         kept.get(agent).map_or_else(Vec::new, |kept| kept.left_out.clone())
     }
 
-    pub(super) fn note_left_out(&self, agent: &AgentId, left_out: &[String]) {
+    pub(super) fn changes(&self, agent: &AgentId) -> u64 {
+        self.0.lock().expect("no holder panics").get(agent).map_or(0, |kept| kept.changes)
+    }
+
+    /// Notes a response, with which an update has brought this number of `changes`.
+    pub(super) fn note_response(&self, agent: &AgentId, response: &SyncResponse, changes: u64) {
         if let Some(kept) = self.0.lock().expect("no holder panics").get_mut(agent) {
-            kept.left_out = left_out.to_vec();
+            kept.changes = changes;
+            if response.end.is_some() {
+                kept.left_out.clone_from(&response.left_out);
+            }
         }
     }
 
@@ -118,6 +127,7 @@ impl KeptCopies {
             agent: Some(agent_key(agent)),
             uid: kept.order.uid,
             is_copy: true,
+            entries: kept.changes,
             problem: kept.problem.lock().expect("no holder panics").clone(),
             ..HomeReport::default()
         };
@@ -139,8 +149,6 @@ struct Keeper {
     answered: watch::Sender<u64>,
     fetching: Arc<Fetching>,
     points_updated: Option<Instant>,
-    /// True if the last update has left changes in the journal.
-    has_journal: bool,
     /// Pause after the next update that fails.
     retry: Duration,
 }
@@ -208,15 +216,22 @@ impl NodeHomes {
                 answered: answering,
                 fetching: Fetching::new(self, &agent, &order, &cancelled),
                 points_updated: None,
-                has_journal: false,
                 retry: RETRY,
             };
             fleet_runtime::spawn(keeper.run());
-            let (left_out, _stop) = (Vec::new(), cancelled.drop_guard());
-            kept.insert(
-                agent,
-                Kept { order, fit, urgent, lacking, asked, answered, problem, left_out, _stop },
-            );
+            let copy = Kept {
+                order,
+                fit,
+                urgent,
+                lacking,
+                asked,
+                answered,
+                problem,
+                left_out: Vec::new(),
+                changes: 0,
+                _stop: cancelled.drop_guard(),
+            };
+            kept.insert(agent, copy);
         }
         kept.retain(|agent, _| wanted.contains(agent));
     }
@@ -262,19 +277,16 @@ impl Keeper {
             && homes.copy(&self.agent).is_none();
         let mut next = if is_new { Next::Started } else { Next::After(Duration::ZERO) };
         while cancelled.run_until_cancelled(self.wait_unless_asked(next)).await.is_some() {
-            // Wait in turn, so that copying takes only a few threads and little of the disk.
-            let turns = if homes.copy(&self.agent).is_some() {
+            let calls = if homes.copy(&self.agent).is_some() {
                 &homes.updates
             } else {
                 &homes.first_copies
             };
-            let update = turns.run(self.party(), self.awaited(), move || {
-                let next = self.update();
-                (self, next)
-            });
-            let Some(updated) = update.await else { return };
-            (self, next) = updated;
-            if self.has_journal && !self.apply_unless_asked().await {
+            let place = Box::pin(calls.take(self.party(), self.awaited()));
+            let Some(place) = cancelled.run_until_cancelled(place).await else { return };
+            // The box frees the memory of an update while the keeper waits for the next one.
+            next = Box::pin(self.update(place)).await;
+            if !cancelled.is_cancelled() && !Box::pin(self.apply_unless_asked()).await {
                 // The next update tries again, and reports why that fails.
                 next = Next::After(RETRY);
             }
@@ -284,6 +296,11 @@ impl Keeper {
     fn party(&self) -> Party {
         let source = self.order.source.as_ref().map(|it| NodeId(it.node_id));
         (self.agent.fleet.clone(), source.unwrap_or(self.homes.node))
+    }
+
+    /// Returns the party for work that needs no other node.
+    fn own_party(&self) -> Party {
+        (self.agent.fleet.clone(), self.homes.node)
     }
 
     /// Returns a future that ends once somebody waits for an update.
@@ -297,13 +314,17 @@ impl Keeper {
 
     /// Applies the journal, unless a further round is demanded soon. Returns false after a failure.
     async fn apply_unless_asked(&self) -> bool {
+        let store = self.homes.of(&self.agent);
+        let looking = store.clone();
+        if matches!(step(move || Ok(looking.has_journal())).await, Ok(false)) {
+            return true;
+        }
         let mut asked = self.asked.clone();
         if let Ok(Ok(())) = timeout(JOURNAL_WAIT, asked.changed()).await {
             return true;
         }
-        let store = self.homes.of(&self.agent);
         let apply = move || store.complete_copy().is_ok();
-        self.homes.updates.run(self.party(), self.awaited(), apply).await == Some(true)
+        self.homes.updates.run(self.own_party(), self.awaited(), apply).await == Some(true)
     }
 
     async fn wait_unless_asked(&mut self, next: Next) {
@@ -344,11 +365,10 @@ impl Keeper {
         tokio::time::sleep_until(earliest).await;
     }
 
-    /// Updates the copy, and returns when the next update is due. This blocks.
-    fn update(&mut self) -> Next {
+    /// Updates the copy, and returns when the next update is due.
+    async fn update(&mut self, place: Turn) -> Next {
         let retry = std::mem::replace(&mut self.retry, RETRY);
-        let updated: Result<SyncEnd, CopyError> = self.update_once();
-        self.has_journal = self.homes.of(&self.agent).has_journal();
+        let updated: Result<SyncEnd, CopyError> = self.update_once(place).await;
         let lacks_room: bool = updated.as_ref().is_err_and(CopyError::lacks_room);
         // The figures in this problem change with each attempt.
         let is_repeated: bool = self.fit.lacks_room.swap(lacks_room, Relaxed) && lacks_room;
@@ -376,7 +396,7 @@ impl Keeper {
     }
 
     /// Fails if the HOME is known not to fit, so that no attempt takes room from other copies.
-    fn check_size(&self) -> Result<(), CopyError> {
+    async fn check_size(&self) -> Result<(), CopyError> {
         let home: u64 = self.fit.home_bytes.load(Relaxed);
         let bytes: u64 = match self.homes.copy(&self.agent).map(|copy| copy.label) {
             // Changes need their room twice, in the journal and in the files.
@@ -390,41 +410,45 @@ impl Keeper {
         if bytes == 0 {
             return Ok(());
         }
-        self.homes
-            .of(&self.agent)
-            .room()
-            .admit(Purpose::Cluster, bytes)
-            .map(drop)
-            .map_err(CopyError::TooLarge)
+        let store = self.homes.of(&self.agent);
+        let admit = move || store.room().admit(Purpose::Cluster, bytes).map(drop);
+        step(move || admit().map_err(CopyError::TooLarge)).await
     }
 
-    fn update_once(&mut self) -> Result<SyncEnd, CopyError> {
+    async fn update_once(&mut self, place: Turn) -> Result<SyncEnd, CopyError> {
         let asked = *self.asked.borrow_and_update();
-        let Some(source) = &self.order.source else { return Ok(SyncEnd::default()) };
-        self.check_size()?;
+        let Some(source) = self.order.source.clone() else { return Ok(SyncEnd::default()) };
+        self.check_size().await?;
+        let (answered, generation) = (self.answered.clone(), source.generation);
         let remote = Remote {
-            agent: &self.agent,
+            agent: self.agent.clone(),
             uid: self.order.uid,
-            runtime: &self.order.runtime,
+            runtime: self.order.runtime.clone(),
             source,
-            point: "",
+            point: String::new(),
             replaces_newer: false,
         };
-        let answer = |end: &SyncEnd| {
-            if end.generation == source.generation {
-                self.answered.send_replace(asked);
+        let answer = Arc::new(move |end: &SyncEnd| {
+            if end.generation == generation {
+                answered.send_replace(asked);
             }
-        };
+        });
         let is_asked: bool = asked > *self.answered.borrow();
-        let runtime: Handle = Handle::current();
-        let end = self.homes.update_with(&runtime, &self.cancelled, &remote, is_asked, &answer)?;
+        let end = self.homes.update_with(&self.cancelled, &remote, is_asked, answer).await?;
+        drop(place);
         // New points wait for the fetched ones, because those may be recent enough.
         let is_complete: bool = !self.fetching.start(&self.lacking.borrow());
         // An empty HOME is not worth the first points.
         let is_due = self.points_updated.map_or(end.entries > 0, |at| at.elapsed() >= POINTS_PAUSE);
         if is_complete && is_due {
-            self.homes.of(&self.agent).update_points(std::time::SystemTime::now())?;
-            self.homes.reread(&self.agent);
+            let (homes, agent) = (self.homes.clone(), self.agent.clone());
+            let save = move || {
+                let saved = homes.of(&agent).update_points(std::time::SystemTime::now());
+                saved.map(|()| homes.reread(&agent))
+            };
+            let saving = self.homes.updates.run(self.own_party(), self.awaited(), save);
+            let saved = self.cancelled.run_until_cancelled(saving).await;
+            saved.ok_or(CopyError::Cancelled)?.ok_or(CopyError::Short)??;
             self.points_updated = Some(Instant::now());
         }
         Ok(end)

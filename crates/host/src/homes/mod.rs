@@ -20,11 +20,13 @@
 //! `numbers.rs` numbers the states of HOMEs, `untold.rs` stores acknowledgements that the log does
 //! not know of, and `abandoned.rs` examines the HOMEs that a failover has left here.
 //! `long_freezes.rs` remembers the agents that have stood still for long.
+//! `bandwidth.rs` divides the bytes for copies among the fleets.
 //! `restored.rs` tells a bot that its HOME has gone back in time.
 
 mod abandoned;
 pub(crate) mod arrival;
 pub(crate) mod backup_files;
+mod bandwidth;
 mod checking;
 pub(crate) mod copying;
 pub(crate) mod demands;

@@ -19,6 +19,7 @@ use fleet_proto::{
     convert::host::{gap, parse_state_number},
     host,
 };
+use fleet_runtime::shares::on_thread;
 use fleet_types::{AgentId, Gap, Numbering, Owner, StateNumber};
 
 use crate::homes::{demands::Run, table::NodeHomes};
@@ -163,7 +164,7 @@ impl NodeHomes {
         let id: AgentId = agent.clone();
         let noting = move || homes.numbers.acknowledge(&id, &homes.of(&id), present);
         // A full disk must not hold answers back, and the list in the log names the epoch, too.
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(noting).await {
+        if let Ok(Err(error)) = on_thread(&agent.fleet, noting).await {
             tracing::debug!(%agent, %error, "an acknowledgement is not noted beside its HOME");
         }
     }

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs, io,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
 
@@ -10,7 +11,13 @@ use fleet_home::StoreError;
 use fleet_proto::{convert::host::parse_agent, host::Purge};
 use fleet_types::AgentId;
 
-use crate::{homes::table::NodeHomes, node::task_files::MARKS};
+use crate::{
+    homes::table::NodeHomes,
+    node::{log_cleanup, task_files::MARKS, task_logs},
+};
+
+/// Keeps a purge from erasing the output that the next agent of a name writes meanwhile.
+static ERASING_OUTPUT: Mutex<()> = Mutex::new(());
 
 /// Purges that have begun, each with its uid limit. The value says whether the purge has ended.
 #[derive(Default)]
@@ -27,6 +34,29 @@ impl NodeHomes {
             tracing::warn!(%agent, %error, "the notes on a purged agent are not deleted");
         }
         self.backup_files.erase(agent, below_uid)
+    }
+
+    /// Erases the log, the actions and the tasks' output of a purged agent. This blocks.
+    ///
+    /// All agents of a name share these files. So the next agent calls this with `is_next` before
+    /// it writes, and later calls for that purge erase nothing.
+    pub(crate) fn erase_output(
+        &self,
+        agent: &AgentId,
+        below_uid: u32,
+        is_next: bool,
+    ) -> io::Result<()> {
+        let data_dir: &Path = &self.fleet_purges.data_dir;
+        let logs: PathBuf = data_dir.join("logs");
+        let _alone = ERASING_OUTPUT.lock().expect("no holder panics");
+        if log_cleanup::is_noted(&logs, agent, below_uid)
+            || self.starts.last(agent).is_some_and(|it| it.uid >= below_uid)
+        {
+            return Ok(());
+        }
+        task_logs::erase(data_dir, &task_logs::ending_of(agent))?;
+        log_cleanup::erase(&logs, agent)?;
+        if is_next { log_cleanup::note_purge(&logs, agent, below_uid) } else { Ok(()) }
     }
 
     /// Removes the notes on an erased HOME from the data directory. This blocks.
@@ -76,12 +106,13 @@ impl NodeHomes {
     }
 
     fn follow(&self, purge: (AgentId, u32)) {
-        let erased = self.erase(&purge.0, purge.1);
+        let home: io::Result<()> = self.erase(&purge.0, purge.1).map_err(io::Error::other);
+        let erased: io::Result<()> = home.and(self.erase_output(&purge.0, purge.1, false));
         let mut begun = self.purges.0.lock().expect("no holder panics");
         match erased {
             Ok(()) => drop(begun.insert(purge, true)),
             Err(error) => {
-                tracing::warn!(agent = %purge.0, %error, "a HOME is not erased yet; trying again");
+                tracing::warn!(agent = %purge.0, %error, "a purge has failed; trying again");
                 begun.remove(&purge);
             }
         }

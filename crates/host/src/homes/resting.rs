@@ -27,8 +27,11 @@ use crate::homes::table::NodeHomes;
 
 /// Longest time to wait for the other node's answer.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// Pause between two questions whether new agents have their HOMEs.
+/// Pause between two questions whether new agents have their HOMEs. It grows with each agent, up to
+/// the last value, because the other node looks at each HOME.
 const FIRST_COPY_POLL: Duration = Duration::from_millis(200);
+const POLL_PER_COPY: Duration = Duration::from_millis(2);
+const FIRST_COPY_POLL_MAX: Duration = Duration::from_secs(1);
 
 /// Names the copies that share a call.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,12 +104,17 @@ impl NodeHomes {
     }
 
     async fn confirm_regularly(self: Arc<Self>, batch: Batch) {
-        let pause = if batch.has_first_copies { FIRST_COPY_POLL } else { self.pause.mul_f64(0.9) };
+        let mut pause =
+            if batch.has_first_copies { FIRST_COPY_POLL } else { self.pause.mul_f64(0.9) };
         let mut began = Instant::now();
         loop {
             sleep(pause.saturating_sub(began.elapsed())).await;
             let Some((source, copies)) = self.resting.question(batch) else { return };
             began = Instant::now();
+            if batch.has_first_copies {
+                let count: u32 = u32::try_from(copies.len()).unwrap_or(u32::MAX);
+                pause = FIRST_COPY_POLL_MAX.min(FIRST_COPY_POLL + POLL_PER_COPY * count);
+            }
             // Without an answer, each keeper makes a round, and reports why that fails.
             let mut answers = self.ask(&source, &copies).await.unwrap_or_default().into_iter();
             let homes = Arc::clone(&self);

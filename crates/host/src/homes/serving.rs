@@ -11,11 +11,12 @@ use std::{
 };
 
 use fleet_home::{Abilities, Index, IndexMemory, Watcher, Watchers, permission::Readers};
-use fleet_types::{AgentId, NodeId, StateNumber};
+use fleet_types::{AgentId, FleetName, NodeId, StateNumber};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::{
     homes::{
+        bandwidth::Bandwidth,
         long_freezes::LongFreezes,
         quiet::Quiet,
         table::NodeHomes,
@@ -31,8 +32,8 @@ const ROUNDS_MAX: usize = 6;
 const INDEX_KEPT: Duration = Duration::from_secs(600);
 /// The indexes of all copies may take the machine's memory divided by this number.
 const INDEX_MEMORY_PART: u64 = 4;
-/// Bytes that this node sends a second for copies, so that agents keep most of the network.
-const BYTES_PER_SECOND: u64 = 100 << 20;
+/// The indexes of single transfers may take as much, but at least the bytes that the largest needs.
+const TRANSFER_MEMORY_MIN: usize = 640 << 20;
 /// Bytes of each answer that do not wait for other answers, so that small changes travel at once.
 const BYTES_AT_ONCE: u64 = 4 << 20;
 /// Longest time for which a call waits until the leader names its caller, and the pause between two
@@ -101,12 +102,19 @@ impl Remembered {
 }
 
 type RoundLock = Arc<tokio::sync::Mutex<()>>;
+/// The copies of one fleet's HOMEs on other nodes, each with the time of its last use.
+type Indexes = Arc<Mutex<BTreeMap<(AgentId, NodeId), (Remembered, Instant)>>>;
 
 /// State for answers to other nodes.
 pub(crate) struct Serving {
-    /// The copies on other nodes, each with the time of its last use.
-    indexes: Mutex<BTreeMap<(AgentId, NodeId), (Remembered, Instant)>>,
+    /// Each fleet has its own lock, because a look at an index waits for the fleet's events.
+    indexes: Mutex<BTreeMap<FleetName, Indexes>>,
+    /// Memory for the indexes of copies that are kept current.
     pub(crate) memory: Arc<IndexMemory>,
+    /// Memory for starts, restores, exports and earlier states, which must take none from copies.
+    pub(crate) transfer_memory: Arc<IndexMemory>,
+    /// Memory for the indexes that stay from one backup to the next.
+    pub(crate) mirror_memory: Arc<IndexMemory>,
     /// None if the kernel reports no changes, so that each round walks through its HOME.
     watchers: Option<Arc<Watchers>>,
     pub(crate) long_freezes: LongFreezes,
@@ -122,8 +130,7 @@ pub(crate) struct Serving {
     pub(crate) first_rounds: Turns,
     /// Agents whose HOMEs are being read, with the readers.
     reading: Mutex<BTreeMap<(AgentId, NodeId), RoundLock>>,
-    /// Time until which earlier answers use the allowed bandwidth.
-    busy_until: Mutex<Instant>,
+    bandwidth: Bandwidth,
 }
 
 impl Serving {
@@ -138,6 +145,8 @@ impl Serving {
         Self {
             indexes: Mutex::default(),
             memory: IndexMemory::new(memory),
+            transfer_memory: IndexMemory::new(memory.max(TRANSFER_MEMORY_MIN)),
+            mirror_memory: IndexMemory::new(memory / 4),
             watchers: watchers.ok(),
             long_freezes: LongFreezes::default(),
             written: Arc::default(),
@@ -148,8 +157,29 @@ impl Serving {
             rounds: Turns::new(ROUNDS_MAX),
             first_rounds: Turns::new(ROUNDS_MAX),
             reading: Mutex::default(),
-            busy_until: Mutex::new(Instant::now()),
+            bandwidth: Bandwidth::default(),
         }
+    }
+
+    fn indexes_of(&self, agent: &AgentId) -> Indexes {
+        let mut by_fleet = self.indexes.lock().expect("no holder panics");
+        by_fleet.entry(agent.fleet.clone()).or_default().clone()
+    }
+
+    /// Forgets the indexes whose readers do not come back. This blocks.
+    fn forget_unused(&self) {
+        let all: Vec<Indexes> =
+            self.indexes.lock().expect("no holder panics").values().cloned().collect();
+        for of_fleet in all {
+            let mut indexes = of_fleet.lock().expect("no holder panics");
+            let unused: Vec<_> =
+                indexes.extract_if(.., |_, (_, used)| used.elapsed() >= INDEX_KEPT).collect();
+            drop(indexes);
+            drop(unused);
+        }
+        self.indexes.lock().expect("no holder panics").retain(|_, it| {
+            Arc::strong_count(it) > 1 || !it.lock().expect("no holder panics").is_empty()
+        });
     }
 
     /// Returns the watcher for the HOME of an agent.
@@ -188,13 +218,15 @@ impl Serving {
     /// Returns what the copy of `reader` has; none if that is forgotten. Call this only after
     /// [`Serving::alone`], because a confirmation may have taken the value for a moment.
     pub(crate) fn take(&self, agent: &AgentId, reader: NodeId) -> Option<Remembered> {
-        let mut indexes = self.indexes.lock().expect("no holder panics");
+        let of_fleet: Indexes = self.indexes_of(agent);
+        let mut indexes = of_fleet.lock().expect("no holder panics");
         indexes.remove(&(agent.clone(), reader)).map(|(remembered, _)| remembered)
     }
 
     /// Remembers what the copy of `reader` has. This blocks.
     pub(crate) fn remember(&self, agent: &AgentId, reader: NodeId, remembered: Remembered) {
-        let mut indexes = self.indexes.lock().expect("no holder panics");
+        let of_fleet: Indexes = self.indexes_of(agent);
+        let mut indexes = of_fleet.lock().expect("no holder panics");
         let key = (agent.clone(), reader);
         if remembered.early_round.is_some() {
             remembered.index.on_write(self.written.reporter(key.clone()));
@@ -211,7 +243,8 @@ impl Serving {
         key: &(AgentId, NodeId),
         visit: impl FnOnce(&mut Remembered) -> Option<T>,
     ) -> Option<T> {
-        let mut indexes = self.indexes.lock().expect("no holder panics");
+        let of_fleet: Indexes = self.indexes_of(&key.0);
+        let mut indexes = of_fleet.lock().expect("no holder panics");
         let (copy, used) = indexes.get_mut(key)?;
         *used = Instant::now();
         visit(copy)
@@ -228,21 +261,15 @@ impl Serving {
 
     /// Returns the times for the next round of a copy that lacks a write.
     pub(super) fn early_round(&self, key: &(AgentId, NodeId)) -> Option<EarlyRound> {
-        let indexes = self.indexes.lock().expect("no holder panics");
+        let of_fleet: Indexes = self.indexes_of(&key.0);
+        let indexes = of_fleet.lock().expect("no holder panics");
         let (copy, _) = indexes.get(key)?;
         copy.early_round.filter(|_| copy.index.has_writes())
     }
 
     /// Waits until `bytes` more may be sent for an answer that has sent `sent` bytes. This blocks.
-    pub(crate) fn pace(&self, sent: u64, bytes: u64) {
-        let pause = {
-            let mut busy_until = self.busy_until.lock().expect("no holder panics");
-            let now = Instant::now();
-            let takes = Duration::from_micros(bytes * 1_000_000 / BYTES_PER_SECOND);
-            let begins = (*busy_until).max(now);
-            *busy_until = begins + takes;
-            begins - now
-        };
+    pub(crate) fn pace(&self, fleet: &FleetName, sent: u64, bytes: u64) {
+        let pause: Duration = self.bandwidth.book(fleet, bytes, Instant::now());
         if sent >= BYTES_AT_ONCE {
             std::thread::sleep(pause);
         }
@@ -254,10 +281,9 @@ impl NodeHomes {
     pub(crate) async fn forget_unused_indexes(self: Arc<Self>) {
         loop {
             tokio::time::sleep(FULL_PASS_PAUSE).await;
-            let mut indexes = self.serving.indexes.lock().expect("no holder panics");
-            let unused: Vec<_> =
-                indexes.extract_if(.., |_, (_, used)| used.elapsed() >= INDEX_KEPT).collect();
-            tokio::task::spawn_blocking(move || drop(unused));
+            let homes: Arc<Self> = self.clone();
+            // The next pass tries again.
+            let _ = tokio::task::spawn_blocking(move || homes.serving.forget_unused()).await;
         }
     }
 }
@@ -275,5 +301,21 @@ mod tests {
         let begin = |reader| serving.alone(&agent, NodeId(reader)).now_or_never();
         let _first_copy = begin(3).unwrap();
         assert!(begin(2).is_some() && begin(3).is_none());
+    }
+
+    #[test]
+    fn a_long_look_at_the_copy_of_one_fleet_holds_up_no_other_fleet() {
+        let serving: Serving = Serving::start();
+        let [noisy, quiet]: [AgentId; 2] = ["noisy/a", "quiet/a"].map(|it| it.parse().unwrap());
+        let abilities = Abilities { takes_hard_links: true, takes_extended_attributes: true };
+        serving.remember(&noisy, NodeId(2), Remembered::listed(Index::default(), abilities));
+        let (done, is_done) = std::sync::mpsc::channel();
+        let has_passed: Option<bool> = std::thread::scope(|scope| {
+            serving.with_copy(&(noisy, NodeId(2)), |_| {
+                scope.spawn(|| done.send(serving.take(&quiet, NodeId(2)).is_none()));
+                is_done.recv_timeout(Duration::from_secs(30)).ok()
+            })
+        });
+        assert_eq!(has_passed, Some(true));
     }
 }

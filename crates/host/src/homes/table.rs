@@ -24,7 +24,7 @@ use crate::homes::{
     room::NodeRoom, serving::Serving, starts::Starts, turns::Turns, untold::UntoldFile,
 };
 
-/// Common turns for the updates of copies, and as many for first copies.
+/// Common places for the updates of copies from one node, and as many for first copies.
 const UPDATES_MAX: usize = 8;
 /// Shortest pause between two records on disk that a copy is current.
 const TOUCH_PAUSE: Duration = Duration::from_secs(30);
@@ -63,7 +63,7 @@ pub(crate) struct NodeHomes {
     /// The agents whose lost messages may be here; none until the leader has named them.
     with_losses: Mutex<Option<BTreeSet<AgentId>>>,
     pub(super) checks: Checks,
-    /// First copies and earlier states have connections and turns of their own, so that small
+    /// First copies and earlier states have connections and places of their own, so that small
     /// updates overtake them.
     pub(super) peers_of_first_copies: Peers,
     pub(crate) first_copies: Turns,
@@ -116,7 +116,7 @@ impl Replacing {
     }
 
     /// Returns the HOMEs on this node.
-    pub(crate) fn homes(&self) -> &NodeHomes {
+    pub(crate) fn homes(&self) -> &Arc<NodeHomes> {
         &self.homes
     }
 }
@@ -160,7 +160,7 @@ impl NodeHomes {
             with_losses: Mutex::default(),
             checks: Checks::new(data_dir.join("disk-damage")),
             peers_of_first_copies: Peers::new(identity),
-            first_copies: Turns::new(UPDATES_MAX),
+            first_copies: Turns::for_calls(UPDATES_MAX),
             check_pause,
             replacing: Mutex::default(),
             histories: KnownHistories::default(),
@@ -176,7 +176,7 @@ impl NodeHomes {
             kept: KeptCopies::default(),
             serving: Serving::start(),
             resting: RestingCopies::default(),
-            updates: Turns::new(UPDATES_MAX),
+            updates: Turns::for_calls(UPDATES_MAX),
             pause,
             room: NodeRoom::default(),
             starting: Marks::default(),
@@ -391,6 +391,7 @@ impl NodeHomes {
                     r#final: label.is_final,
                     age_ms: u64::try_from(synced.elapsed().as_millis()).unwrap_or(u64::MAX),
                     bytes: label.bytes,
+                    entries: label.entries + self.kept.changes(agent),
                     problem: self.kept.problem(agent),
                     left_out: self.kept.left_out(agent),
                     is_damaged: label.is_damaged,

@@ -1,91 +1,40 @@
-//! Shares the threads for copies among fleets and among the other nodes.
+//! Shares the work on copies among fleets and among the other nodes.
 //!
-//! Problem: nobody knows beforehand whether a round is long, and each round waits for another node.
+//! Problem: nobody knows beforehand whether a round is long, and each round needs another node.
 //! With one pool, long rounds would delay small ones, a node that hangs would delay the rounds with
-//! sound nodes, and two nodes could use up the threads with which they answer each other.
+//! sound nodes, and two nodes could use up the turns with which they answer each other.
 //!
-//! Choice: rounds run [`apart`] from the daemon's other work. Asking and answering have separate
-//! [`Turns`], and a round takes the first of these turns that it gets:
+//! Choice: a round holds a turn only while it reads. A node that asks holds no turn and no thread
+//! while it waits, but only a place among its calls to that node ([`Turns::for_calls`]). A round
+//! takes the first of these turns or places that it gets:
 //!
-//! | turn | for | bound | share of a fleet |
+//! | kind | for | bound | share of a fleet |
 //! |---|---|---|---|
 //! | awaited | rounds that somebody waits for | 128 with each node | 32 |
-//! | common | all rounds | a few in all | the fleets take turns |
+//! | common | all rounds | a few | the fleets take turns |
 //! | reserved | all rounds | 16 with each node | 1 |
 //!
-//! Guarantee: an awaited round waits for no other round until these bounds are reached, and never
-//! for a round with a third node.
+//! Guarantee: an awaited round waits for no other round until these bounds are reached, and no
+//! round waits because a third node hangs.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, LazyLock, Mutex, Weak},
-    time::Duration,
-};
+use std::pin::pin;
 
-use fleet_runtime::held_back;
+pub(crate) use fleet_runtime::shares::apart;
+use fleet_runtime::{held_back, shares::Places};
 use fleet_types::{FleetName, NodeId, share};
-use tokio::{
-    runtime::{Builder, Handle, Runtime},
-    sync::{OwnedSemaphorePermit, Semaphore},
-    task::JoinHandle,
-    time::timeout,
-};
+use futures::FutureExt;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Most awaited rounds with one node.
 const AWAITED_MAX: usize = 128;
 /// Most rounds with one node for which the common turns did not suffice.
 const RESERVED_MAX: usize = 16;
-/// Wait of an awaited round for its turn from which on `status` names the fleet.
-const HELD_BACK: Duration = Duration::from_secs(3);
-/// Most threads of [`apart`]. Turns and start slots keep a node far below this number.
-const THREADS_MAX: usize = 8_192;
-
-/// Runs `work` on a thread outside the daemon's small pool, because it may wait for another node.
-pub(crate) fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    // This runtime runs no tasks. It only keeps idle threads for some seconds.
-    static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
-        let mut builder = Builder::new_current_thread();
-        builder.max_blocking_threads(THREADS_MAX).thread_name("copies");
-        builder.build().expect("a runtime without drivers needs nothing from the system")
-    });
-    let daemon: Handle = Handle::current();
-    THREADS.spawn_blocking(move || {
-        let _entered = daemon.enter();
-        work()
-    })
-}
-
-/// A number of places for each key. Waiters get them in the order of their arrival.
-struct Places<K> {
-    count: usize,
-    by_key: Mutex<BTreeMap<K, Weak<Semaphore>>>,
-}
-
-impl<K: Ord> Places<K> {
-    fn new(count: usize) -> Self {
-        Self { count, by_key: Mutex::default() }
-    }
-
-    fn of(&self, key: K) -> Arc<Semaphore> {
-        let mut by_key = self.by_key.lock().expect("no holder panics");
-        by_key.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            by_key.retain(|_, places| places.strong_count() > 0);
-            let places: Arc<Semaphore> = Arc::new(Semaphore::new(self.count));
-            by_key.insert(key, Arc::downgrade(&places));
-            places
-        })
-    }
-
-    async fn take(&self, key: K) -> OwnedSemaphorePermit {
-        self.of(key).acquire_owned().await.expect("nobody closes the semaphore")
-    }
-}
 
 /// The fleet whose HOME a round copies, and the other node of the round.
 pub(crate) type Party = (FleetName, NodeId);
 
 /// A place in a party's share, and one in the pool.
-type Turn = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
+pub(crate) type Turn = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
 
 /// A bound for each other node, with a share for each fleet.
 struct Pool {
@@ -107,7 +56,9 @@ impl Pool {
 pub(crate) struct Turns {
     awaited: Pool,
     reserved: Pool,
-    common: Places<()>,
+    common: Places<Option<NodeId>>,
+    /// True if each other node has common places of its own.
+    is_for_calls: bool,
     /// Lets only one round of each party queue for a common turn, so that the parties alternate.
     queueing: Places<Party>,
 }
@@ -119,38 +70,61 @@ impl Turns {
             awaited: Pool::new(AWAITED_MAX, share::most(AWAITED_MAX)),
             reserved: Pool::new(RESERVED_MAX, 1),
             common: Places::new(common),
+            is_for_calls: false,
             queueing: Places::new(1),
         }
     }
 
-    /// Waits for a turn, and runs `round` on a thread that may block. Returns none if `round`
-    /// panics. `awaited` ends once somebody waits for the round.
+    /// Allows this number of `common` calls to each node. Work without a call names the own node.
+    pub(crate) fn for_calls(common: usize) -> Self {
+        Self { is_for_calls: true, ..Self::new(common) }
+    }
+
+    /// Waits for a turn. `awaited` ends once somebody waits for the round.
+    pub(crate) async fn take(&self, party: Party, awaited: impl Future<Output = ()>) -> Turn {
+        let when_awaited = async {
+            awaited.await;
+            held_back::await_turn(&party.0, "turns for copies", self.awaited.take(&party)).await
+        };
+        let common = async {
+            let _first = self.queueing.take(party.clone()).await;
+            (None, self.common.take(self.is_for_calls.then_some(party.1)).await)
+        };
+        tokio::select! {
+            biased;
+            turn = when_awaited => turn,
+            turn = common => turn,
+            turn = self.reserved.take(&party) => turn,
+        }
+    }
+
+    /// Gives `turn` up if `wait` is not over at once, and takes a new one if `wait` succeeds.
+    pub(crate) async fn wait_without<E>(
+        &self,
+        turn: &mut Option<Turn>,
+        party: &Party,
+        awaited: impl Future<Output = ()>,
+        wait: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
+        let mut wait = pin!(wait);
+        if let Some(result) = wait.as_mut().now_or_never() {
+            return result;
+        }
+        *turn = None;
+        wait.await?;
+        *turn = Some(self.take(party.clone(), awaited).await);
+        Ok(())
+    }
+
+    /// Takes a turn, and runs `round`, which needs no other node, on a thread that may block.
+    /// Returns none if `round` panics.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         party: Party,
         awaited: impl Future<Output = ()>,
         round: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let when_awaited = async {
-            awaited.await;
-            let mut turn = std::pin::pin!(self.awaited.take(&party));
-            loop {
-                match timeout(HELD_BACK, &mut turn).await {
-                    Ok(turn) => return turn,
-                    Err(_) => held_back::note(&party.0, "turns for copies"),
-                }
-            }
-        };
-        let common = async {
-            let _first = self.queueing.take(party.clone()).await;
-            (None, self.common.take(()).await)
-        };
-        let turn: Turn = tokio::select! {
-            biased;
-            turn = when_awaited => turn,
-            turn = common => turn,
-            turn = self.reserved.take(&party) => turn,
-        };
+        let turn: Turn = self.take(party, awaited).await;
         let with_turn = move || {
             let _turn: Turn = turn;
             round()
@@ -163,11 +137,16 @@ impl Turns {
 mod tests {
     use std::{
         future::{pending, ready},
-        sync::{Barrier, RwLock},
+        sync::{Arc, RwLock},
+        time::Duration,
     };
 
     use futures::future::join_all;
-    use tokio::task::spawn_blocking;
+    use tokio::{
+        runtime::Builder,
+        sync::{Barrier, mpsc},
+        time::timeout,
+    };
 
     use super::*;
 
@@ -225,36 +204,52 @@ mod tests {
         let _reserved: Turn = turns.reserved.take(&party).await;
         let _awaited =
             join_all((0..share::most(AWAITED_MAX)).map(|_| turns.awaited.take(&party))).await;
-        assert!(timeout(2 * HELD_BACK, turns.run(party, ready(()), || ())).await.is_err());
+        assert!(timeout(PATIENCE, turns.run(party, ready(()), || ())).await.is_err());
         assert_eq!(held_back::lately()["waiting"], "turns for copies");
     }
 
-    #[test]
-    fn two_nodes_with_one_thread_each_answer_each_other() {
-        let nodes: [(Runtime, Turns, Arc<Turns>); 2] = [(); 2].map(|()| {
-            let mut builder = Builder::new_multi_thread();
-            builder.worker_threads(1).max_blocking_threads(1).enable_time();
-            (builder.build().unwrap(), Turns::new(1), Arc::new(Turns::new(1)))
-        });
-        let both_ask: Arc<Barrier> = Arc::new(Barrier::new(2));
-        let ask = |from: usize| {
-            let ((own, asking, _), (other, _, answering)) = (&nodes[from], &nodes[1 - from]);
-            let (other, answering) = (other.handle().clone(), answering.clone());
-            let both_ask: Arc<Barrier> = both_ask.clone();
-            let update = move || {
-                both_ask.wait();
-                let answer = other.spawn(async move {
-                    // `status` needs a thread of the pool, too.
-                    spawn_blocking(|| ()).await.unwrap();
-                    answering.run(party("f", 1), pending(), || ()).await
-                });
-                Handle::current().block_on(timeout(PATIENCE, answer)).is_ok()
+    /// Returns the turns of a node that can do only one thing at a time.
+    fn with_one_turn(turns: Turns) -> Turns {
+        Turns { reserved: Pool::new(0, 0), ..turns }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_to_a_node_that_hangs_leave_the_calls_to_another_node_their_places() {
+        let calls: Turns = with_one_turn(Turns::for_calls(1));
+        let _hanging: Turn = calls.take(party("f", 1), pending()).await;
+        assert!(timeout(PATIENCE, calls.take(party("f", 1), pending())).await.is_err());
+        assert!(timeout(PATIENCE, calls.take(party("f", 2), pending())).await.is_ok());
+    }
+
+    /// Each node needs its only turn to send a message, and also to take one from the other node.
+    #[tokio::test(start_paused = true)]
+    async fn two_nodes_with_one_turn_each_send_long_rounds_to_each_other() {
+        let nodes: [Turns; 2] = [(); 2].map(|()| with_one_turn(Turns::new(1)));
+        let both_answer: Barrier = Barrier::new(2);
+        let copy = async |source: &Turns, keeper: &Turns| {
+            let (answers, mut responses) = mpsc::channel::<u32>(1);
+            let party: Party = party("f", 1);
+            let answer = async {
+                let answers: mpsc::Sender<u32> = answers;
+                let mut turn: Option<Turn> = Some(source.take(party.clone(), pending()).await);
+                both_answer.wait().await;
+                for message in 0..10 {
+                    let send = answers.send(message);
+                    source.wait_without(&mut turn, &party, pending(), send).await.unwrap();
+                    assert!(turn.is_some());
+                }
             };
-            own.block_on(asking.run(party("f", 2), ready(()), update))
+            let ask = async {
+                let mut count: u32 = 0;
+                while responses.recv().await.is_some() {
+                    drop(keeper.take(party.clone(), pending()).await);
+                    count += 1;
+                }
+                count
+            };
+            tokio::join!(answer, ask).1
         };
-        std::thread::scope(|scope| {
-            let first = scope.spawn(|| ask(0));
-            assert_eq!((ask(1), first.join().unwrap()), (Some(true), Some(true)));
-        });
+        let both = async { tokio::join!(copy(&nodes[0], &nodes[1]), copy(&nodes[1], &nodes[0])) };
+        assert_eq!(timeout(PATIENCE, Box::pin(both)).await.unwrap(), (10, 10));
     }
 }

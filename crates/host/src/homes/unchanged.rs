@@ -16,8 +16,8 @@
 
 use std::sync::Arc;
 
+use fleet_runtime::shares::on_thread;
 use fleet_types::NodeId;
-use tokio::task::spawn_blocking;
 
 use crate::homes::{demands::Run, serving::Remembered, table::NodeHomes};
 
@@ -48,6 +48,6 @@ impl NodeHomes {
         let homes: Arc<Self> = self.clone();
         let verify =
             move || homes.serving.look_at(&key, |copy| is_kept(copy) && copy.index.verify(0));
-        spawn_blocking(verify).await.unwrap_or(false)
+        on_thread(&agent.fleet, verify).await.unwrap_or(false)
     }
 }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use fleet_client::Identity;
+use fleet_definition::launch_plan::Refusal;
 use fleet_home::{HomeLabel, Pace, Skip};
 use fleet_process::Freezer;
 use fleet_proto::{
@@ -16,13 +17,11 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, Epoch, FleetName, NodeId};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use tokio::runtime::Handle;
-use tokio_util::sync::CancellationToken;
 
 use crate::{
     assignments::freshness::AssignError,
     homes::{
-        arrival::{age_max, follows},
+        arrival::{age_max, follows, on_disk},
         pacing::Pacing,
         table::NodeHomes,
     },
@@ -35,6 +34,8 @@ use crate::{
 
 /// Pause before the HOME of a stopped agent is fetched again.
 const BRING_PAUSE: Duration = Duration::from_secs(5);
+/// Number of waiting starts from which on the queue is long.
+const LONG_QUEUE: usize = 16;
 
 impl Host {
     /// Returns the HOMEs and copies on this node.
@@ -66,6 +67,9 @@ impl Host {
         let with_further_writes = homes.examine_abandoned(request.abandoned, |it| self.skipped(it));
         *homes.serving.key.lock().expect("no holder panics") = request.permission_key;
         homes.serving.readers.set(&request.readers.unwrap_or_default());
+        // A purge ends only after the leader's orders for builds have removed those of the fleet.
+        let folders = (!request.fleet_purges.is_empty()).then(fleet_home::BuildFolder::all);
+        let with_builds: Vec<String> = folders.into_iter().flatten().map(|it| it.0).collect();
         let (missing, purged, purged_fleets) = {
             // An order may be older than the assignment that brought its agent here. Hold the state
             // until the orders are stored, so that no agent arrives in between.
@@ -98,6 +102,7 @@ impl Host {
                     .keys()
                     .chain(state.agents.keys())
                     .any(|it| it.fleet == *fleet && is_here(it))
+                    || with_builds.iter().any(|it| it.starts_with(&format!("{fleet}/")))
             };
             (
                 missing,
@@ -128,6 +133,11 @@ impl Host {
         let Some(task) = state.agents.get(agent) else { return Some(0) };
         let is_gone = self.shared.observed.is_gone(agent, task.revision);
         is_gone.then_some(task.revision)
+    }
+
+    /// Returns whether the queue of starts is long. Other work then waits for the starts.
+    pub(crate) fn has_long_start_queue(&self) -> bool {
+        self.shared.start_queue.waiting() >= LONG_QUEUE
     }
 
     /// Returns a freezer for the processes of an agent that may run here.
@@ -209,32 +219,31 @@ impl Host {
             return;
         }
         let host = self.clone();
-        let assignment = assignment.clone();
+        let assignment: Arc<Assignment> = Arc::new(assignment.clone());
         fleet_runtime::spawn(async move {
             host.shared.start_queue.yield_to_urgent_starts().await;
-            let source = assignment.home_source.as_ref().map(|it| NodeId(it.node_id));
-            let party = (id.fleet.clone(), source.unwrap_or(host.homes().node));
-            while host.is_current(&id, &assignment) {
-                let (own, agent, assigned) = (host.clone(), id.clone(), assignment.clone());
-                let runtime = Handle::current();
-                let arrive = move || {
-                    // The agent may have started or left during the wait for a turn.
-                    if !own.is_current(&agent, &assigned) {
-                        return Ok(());
-                    }
-                    let homes: &NodeHomes = own.homes();
-                    homes.arrive(&agent, &assigned, &runtime, &CancellationToken::new())?;
-                    homes.note_start(&agent, &assigned)
-                };
-                match host.homes().first_copies.run(party.clone(), pending(), arrive).await {
-                    Some(Err(refusal)) => {
-                        tracing::warn!(agent = %id, why = refusal.why, "a HOME is not here yet");
-                        tokio::time::sleep(BRING_PAUSE).await;
-                    }
-                    _ => return,
-                }
+            while let Err(refusal) = host.bring_home_once(&id, &assignment).await {
+                tracing::warn!(agent = %id, why = refusal.why, "a HOME is not here yet");
+                tokio::time::sleep(BRING_PAUSE).await;
             }
         });
+    }
+
+    /// Also succeeds if the agent has started or left meanwhile.
+    async fn bring_home_once(
+        &self,
+        id: &AgentId,
+        assignment: &Arc<Assignment>,
+    ) -> Result<(), Refusal> {
+        let homes: Arc<NodeHomes> = self.homes().clone();
+        let source = assignment.home_source.as_ref().map_or(homes.node, |it| NodeId(it.node_id));
+        let _place = homes.first_copies.take((id.fleet.clone(), source), pending()).await;
+        if !self.is_current(id, assignment) {
+            return Ok(());
+        }
+        homes.arrive(id, assignment, None).await?;
+        let (id, assignment) = (id.clone(), assignment.clone());
+        on_disk(move || homes.note_start(&id, &assignment)).await
     }
 
     /// Reads all copies and HOMEs back, slowly and again and again. Never returns.

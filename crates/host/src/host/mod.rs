@@ -9,6 +9,8 @@
 //! may import every other folder of the crate.
 
 mod adoption;
+mod build_run;
+mod builds;
 mod homes;
 mod measuring;
 mod own_states;
@@ -220,6 +222,8 @@ pub struct Host {
     /// Nodes of the cluster, according to the leader; none before the first list.
     nodes: watch::Sender<Option<Nodes>>,
     low_disk: watch::Receiver<bool>,
+    /// True while a HOME without a keeper has no earlier state for lack of room.
+    lacks_states: watch::Sender<bool>,
     port_watcher: Arc<PortWatcher>,
     role: watch::Sender<Role>,
     certificates_ended: watch::Sender<bool>,
@@ -241,9 +245,12 @@ fn identity(assignment: &Assignment) -> (u32, u64) {
 ///
 /// These agents may have had the same uids as agents of this cluster, and their leases may have
 /// later epochs than any lease of this cluster.
-async fn end_earlier_cluster(classes: &[ClassContext]) {
-    if let Err(error) = disown(Path::new(HOMES)) {
-        tracing::warn!(%error, "cannot reset the owners of old HOMEs");
+async fn end_earlier_cluster(
+    assignments: &Assignments,
+    classes: &[ClassContext],
+) -> Result<(), AssignError> {
+    if assignments.term > 0 {
+        return Ok(());
     }
     for guard in classes.iter().map(|class| &class.guard) {
         if guard.current().is_some() {
@@ -252,6 +259,8 @@ async fn end_earlier_cluster(classes: &[ClassContext]) {
             let _ = guard.watch().wait_for(Option::is_none).await;
         }
     }
+    let homes: &Path = Path::new(HOMES);
+    if homes.exists() { disown(homes).map_err(AssignError::OldHomes) } else { Ok(()) }
 }
 
 /// Reads the labels of this node's HOMEs and copies on a thread that may block.
@@ -289,13 +298,11 @@ impl Host {
     /// lease no agent runs, because the guard has killed them all.
     ///
     /// # Errors
-    /// If the ledger cannot be read or a guard does not answer.
+    /// If the ledger cannot be read, a guard does not answer, or an old HOME keeps its owner.
     pub async fn open(options: HostOptions) -> Result<Self, AssignError> {
         let (ledger, assignments) = Ledger::open(&options.data_dir.join("host"))?;
-        if assignments.term == 0 {
-            end_earlier_cluster(&options.classes).await;
-        }
-        let crash_histories = open_crash_histories(&options);
+        end_earlier_cluster(&assignments, &options.classes).await?;
+        let (crash_histories, builds) = (open_crash_histories(&options), build_run::open(&options));
         let (low, low_disk) = watch::channel(false);
         let (homes, foreign_files) = (open_homes(&options).await, watch_foreign_files(&options));
         let installed = watch::channel(versions::find(&options.runtimes)).0;
@@ -338,6 +345,7 @@ impl Host {
             secrets: SecretFiles::open(Path::new(SECRETS)),
             log_masks: LogMasks::default(),
             file_sets: FileSets { directory: options.data_dir.join("host/files") },
+            builds,
         });
         let (agents, tasks) = (BTreeMap::new(), Default::default());
         let state =
@@ -353,6 +361,7 @@ impl Host {
             members,
             nodes: watch::channel(None).0,
             low_disk,
+            lacks_states: watch::Sender::new(false),
             port_watcher: Arc::new(PortWatcher::start()),
             role: watch::channel(Role::Unspecified).0,
             certificates_ended: watch::Sender::new(options.certificates_ended),
@@ -388,6 +397,12 @@ impl Host {
         fleet_runtime::spawn(self.proxy.clone().find_waiting_guests(move |uids| {
             let state = state.lock().expect("no holder panics");
             state.assignments.agents.values().filter(|it| uids.contains(&it.uid)).cloned().collect()
+        }));
+        let state = self.state.clone();
+        fleet_runtime::spawn(self.proxy.clone().watch_webhooks(move || {
+            let state = state.lock().expect("no holder panics");
+            let all = state.assignments.agents.values();
+            all.filter(|it| crate::proxy::needs_watching(it)).cloned().collect()
         }));
         fleet_runtime::spawn(self.clone().remove_old_logs());
         fleet_runtime::spawn(self.clone().save_own_states());

@@ -2,11 +2,13 @@
 
 use std::{
     collections::BTreeMap,
+    mem::replace,
     time::{Duration, Instant, SystemTime},
 };
 
 use fleet_home::OwnPointError;
 use fleet_types::AgentId;
+use tokio::sync::watch;
 
 use crate::{
     homes::{arrival::follows, pacing::Pacing},
@@ -18,24 +20,38 @@ const COPY_PAUSES: u32 = 120;
 /// Time for which a HOME is left alone after a visit, because states are hourly.
 const VISIT_PAUSE: Duration = Duration::from_secs(3_600);
 
+struct Visit {
+    at: Instant,
+    lacks_room: bool,
+}
+
 impl Host {
+    /// Returns whether a HOME without a keeper has no earlier state for lack of room.
+    pub fn lacks_states(&self) -> watch::Receiver<bool> {
+        self.lacks_states.subscribe()
+    }
+
     /// Saves the states that are due, one agent at a time. Never returns.
     pub(super) async fn save_own_states(self) {
-        let mut visited: BTreeMap<AgentId, Instant> = BTreeMap::new();
+        let mut visited: BTreeMap<AgentId, Visit> = BTreeMap::new();
         loop {
             tokio::time::sleep(self.homes().pause * COPY_PAUSES).await;
-            visited.retain(|_, at| at.elapsed() < VISIT_PAUSE);
+            visited.retain(|_, it| it.at.elapsed() < VISIT_PAUSE);
+            let mut lacks_room: bool = false;
             for (agent, runtime) in self.unkept_agents() {
-                if visited.contains_key(&agent) {
+                if let Some(visit) = visited.get(&agent) {
+                    lacks_room |= visit.lacks_room;
                     continue;
                 }
                 let host = self.clone();
                 let id = agent.clone();
                 let saving = tokio::task::spawn_blocking(move || host.save_state(&id, &runtime));
-                if saving.await.unwrap_or(false) {
-                    visited.insert(agent, Instant::now());
+                if let Ok(Some(visit)) = saving.await {
+                    lacks_room |= visit.lacks_room;
+                    visited.insert(agent, visit);
                 }
             }
+            self.lacks_states.send_if_modified(|it| replace(it, lacks_room) != lacks_room);
         }
     }
 
@@ -51,8 +67,8 @@ impl Host {
             .collect()
     }
 
-    /// Returns false if the next check should try again. This blocks.
-    fn save_state(&self, agent: &AgentId, runtime: &str) -> bool {
+    /// Returns none if the next check should try again. This blocks.
+    fn save_state(&self, agent: &AgentId, runtime: &str) -> Option<Visit> {
         let limits = self.pacing(agent).limits(None);
         let standstill = Standstill::new(self, agent, Pacing::stopping(&limits));
         let skip = self.skipped(runtime);
@@ -64,10 +80,9 @@ impl Host {
             let cause = std::iter::successors(Some(error), |it| (*it).source()).last();
             tracing::warn!(%agent, error, cause, "no earlier state of a HOME is saved");
         }
-        match saved {
-            // A new agent may have written nothing yet.
-            Ok(()) => !store.point_names().is_empty(),
-            Err(error) => matches!(error, OwnPointError::TooLarge),
-        }
+        let lacks_room: bool = matches!(saved, Err(OwnPointError::TooLarge));
+        // A new agent may have written nothing yet.
+        let has_state: bool = saved.is_ok() && !store.point_names().is_empty();
+        (lacks_room || has_state).then(|| Visit { at: Instant::now(), lacks_room })
     }
 }

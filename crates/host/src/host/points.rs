@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, Read, Write},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -14,6 +15,10 @@ use fleet_proto::{
         ListPointsResponse, RestorePointRequest, RestorePointResponse,
     },
 };
+use fleet_runtime::{
+    held_back,
+    shares::{Part, Pool, apart},
+};
 use fleet_types::{AgentId, limits::HOME_IMPORT_BYTES_MAX};
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::sync::CancellationToken;
@@ -24,7 +29,6 @@ use crate::{
         copying::{CopyError, Remote},
         restored::mark_restored,
         table::{NodeHomes, Replacing},
-        turns::apart,
     },
     host::Host,
 };
@@ -32,12 +36,27 @@ use crate::{
 /// Size of the parts in which an archive travels, in bytes.
 const PART_BYTES: usize = 256 << 10;
 /// Parts of an archive that wait for the disk or the network.
-const PARTS_WAITING: usize = 8;
+pub(super) const PARTS_WAITING: usize = 8;
 
 /// Longest time for which an import or a restore waits for the arrival of the HOME that it replaces,
 /// and the pause between two looks.
 const ARRIVAL_MAX: Duration = Duration::from_secs(30);
 const ARRIVAL_POLL: Duration = Duration::from_millis(50);
+
+/// The exports, imports and restores on this node. Each has a thread.
+static TRANSFERS: Pool = Pool::new(128);
+
+fn begin_transfer(agent: &AgentId) -> Result<Part, Status> {
+    TRANSFERS.take(&agent.fleet).ok_or_else(|| {
+        held_back::note(&agent.fleet, "transfers of HOMEs");
+        let why: String = format!(
+            "fleet {} has its whole share of the exports, imports and restores on the node of \
+             agent {agent}; try again when one has ended",
+            agent.fleet
+        );
+        status(Code::ResourceExhausted, "LIMIT_REACHED", why, &[("retry", "later")])
+    })
+}
 
 pub(super) fn agent_of(key: Option<AgentKey>) -> Result<AgentId, Status> {
     let key = key.unwrap_or_default();
@@ -53,17 +72,18 @@ pub(super) fn refused(error: &StoreError) -> Status {
 }
 
 /// Sends what is written to a gRPC stream, in parts.
-struct Parts {
-    waiting: Vec<u8>,
-    stream: mpsc::Sender<Result<ExportHomeResponse, Status>>,
+pub(super) struct Parts {
+    pub(super) waiting: Vec<u8>,
+    pub(super) stream: mpsc::Sender<Result<ExportHomeResponse, Status>>,
 }
 
 impl Write for Parts {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        self.waiting.extend_from_slice(data);
+        // The last write stays until `flush`, so that the caller can hold the end mark back.
         if self.waiting.len() >= PART_BYTES {
             self.flush()?;
         }
+        self.waiting.extend_from_slice(data);
         Ok(data.len())
     }
 
@@ -77,19 +97,24 @@ impl Write for Parts {
 }
 
 /// Reads the parts of an archive from a gRPC stream.
-struct Archive {
+pub(super) struct Archive<F> {
     data: Vec<u8>,
     read: usize,
-    requests: Streaming<ImportHomeRequest>,
-    runtime: Handle,
+    next: F,
 }
 
-impl Read for Archive {
+impl<F: FnMut() -> io::Result<Option<Vec<u8>>>> Archive<F> {
+    /// Begins with `data`. `next` waits for the next part, and returns none at the end.
+    pub(super) fn new(data: Vec<u8>, next: F) -> Self {
+        Self { data, read: 0, next }
+    }
+}
+
+impl<F: FnMut() -> io::Result<Option<Vec<u8>>>> Read for Archive<F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.read == self.data.len() {
-            let next = self.runtime.block_on(self.requests.message()).map_err(io::Error::other)?;
-            let Some(next) = next else { return Ok(0) };
-            (self.data, self.read) = (next.data, 0);
+            let Some(next) = (self.next)()? else { return Ok(0) };
+            (self.data, self.read) = (next, 0);
         }
         let length = buffer.len().min(self.data.len() - self.read);
         buffer[..length].copy_from_slice(&self.data[self.read..][..length]);
@@ -154,18 +179,26 @@ impl Host {
         request: RestorePointRequest,
     ) -> Result<RestorePointResponse, Status> {
         let agent = agent_of(request.agent)?;
+        let _transfer: Part = begin_transfer(&agent)?;
         let replacing = self.begin_replacing(&agent).await?;
         let (runtime, cancelled) = (Handle::current(), CancellationToken::new());
         // Ends the transfer if the caller gives up.
         let _cancel = cancelled.clone().drop_guard();
         let (replacement, uid, name) = (request.replacement, request.uid, agent.clone());
-        let install = move |homes: &NodeHomes| -> Result<String, Status> {
+        let install = move |homes: &Arc<NodeHomes>| -> Result<String, Status> {
             let mut state = request.point.as_str();
             if let Some(source) = &request.source {
-                let point: &str = state;
-                let remote =
-                    Remote { agent: &agent, uid, runtime: "", source, point, replaces_newer: true };
-                let updated = homes.update(&runtime, &cancelled, &remote);
+                let (agent, source, point) = (agent.clone(), source.clone(), state.to_owned());
+                let remote = Remote {
+                    agent,
+                    uid,
+                    runtime: String::new(),
+                    source,
+                    point,
+                    replaces_newer: true,
+                };
+                // The agent must not start before the last step has ended, so this thread waits.
+                let updated = runtime.block_on(homes.update(&cancelled, &remote));
                 updated.map_err(|error| match error {
                     CopyError::Store(error) if error.lacks_room() => refused(&error),
                     CopyError::Call(damage) if damage.code() == Code::DataLoss => status(
@@ -195,7 +228,7 @@ impl Host {
             Ok(replaced)
         };
         let once = move || {
-            let homes: &NodeHomes = replacing.homes();
+            let homes: &Arc<NodeHomes> = replacing.homes();
             // The keeper must not fetch the replaced HOME before its label has the mark.
             let hidden = || homes.histories.hiding(&name, &homes.of(&name), || install(homes));
             let replaced: String = replacing.once(replacement, hidden)?;
@@ -212,12 +245,15 @@ impl Host {
         let (agent, homes) = (agent_of(request.agent)?, self.homes().clone());
         let state = if request.point.is_empty() { "home".to_owned() } else { request.point };
         let (stream, parts) = mpsc::channel(PARTS_WAITING);
+        let transfer: Part = begin_transfer(&agent)?;
         apart(move || {
+            let _transfer: Part = transfer;
             let export = || -> Result<(), Status> {
                 let open = homes.of(&agent).open(&state).map_err(|error| refused(&error))?;
                 let (uid, skip) = (open.owner(), Skip::default());
                 let mut parts = Parts { waiting: Vec::new(), stream: stream.clone() };
-                let source = Source::new(open.path(), &skip, uid);
+                let mut source = Source::new(open.path(), &skip, uid);
+                source.memory = Some((&homes.serving.transfer_memory, &agent.fleet));
                 let failed = |error: &dyn std::error::Error| {
                     status(Code::Unavailable, "HOME_NOT_READ", error.to_string(), &[])
                 };
@@ -241,9 +277,12 @@ impl Host {
         let missing = || Status::invalid_argument("the first message must name the agent");
         let first = requests.message().await?.ok_or_else(missing)?;
         let agent = agent_of(first.agent)?;
+        let _transfer: Part = begin_transfer(&agent)?;
         let label = HomeLabel { uid: first.uid, generation: first.generation };
         let runtime = Handle::current();
-        let mut archive = Archive { data: first.data, read: 0, requests, runtime };
+        let mut archive = Archive::new(first.data, move || {
+            Ok(runtime.block_on(requests.message()).map_err(io::Error::other)?.map(|it| it.data))
+        });
         let bytes_max: u64 = match first.bytes_max {
             0 => HOME_IMPORT_BYTES_MAX,
             bound => bound.min(HOME_IMPORT_BYTES_MAX),

@@ -10,14 +10,15 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::Arc,
     time::{Duration, Instant},
 };
 
 use fleet_home::room::Room;
 use fleet_process::{DiskUse, disk_usage, disk_use};
+use fleet_runtime::shares::{Queue, Turn, apart};
+use fleet_types::FleetName;
 use tokio::{
-    sync::{Semaphore, watch},
+    sync::watch,
     task::spawn_blocking,
     time::{sleep_until, timeout_at},
 };
@@ -39,8 +40,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// `SHARE_PAUSE_MAX`.
 const SCAN_SHARE: u32 = 20;
 const SHARE_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Most scans at the same time. The remaining threads of the pool prepare agents' starts.
-const SCANS_MAX: usize = 2;
+/// The scans of all HOMEs. The long scans of one fleet must not let another fleet fill the disk.
+static SCANS: Queue = Queue::new(4, 2);
 
 /// A disk is nearly full when it has less than `LOW` bytes free, or less than 1/[`LOW_PART`] of its
 /// size if that is smaller. Until that changes, a HOME may grow by 1/[`SPARE_PART`] of this
@@ -70,7 +71,6 @@ fn spare(DiskUse { all, free, .. }: DiskUse, was_low: bool) -> Option<u64> {
 #[derive(Clone)]
 pub(crate) struct DiskGrowth {
     disk: watch::Receiver<Disk>,
-    scans: Arc<Semaphore>,
 }
 
 impl DiskGrowth {
@@ -106,7 +106,7 @@ impl DiskGrowth {
                 }
             }
         });
-        Self { disk, scans: Arc::new(Semaphore::new(SCANS_MAX)) }
+        Self { disk }
     }
 
     fn now(&self) -> Disk {
@@ -186,6 +186,7 @@ impl Due {
 )]
 pub(crate) fn next(
     mut disk: DiskGrowth,
+    fleet: FleetName,
     home: PathBuf,
     most: u64,
     last: HomeSize,
@@ -197,16 +198,16 @@ pub(crate) fn next(
         sleep_until((last.began + soonest).into()).await;
         let reached = disk.reached(last.disk.growth + growth, last.disk);
         let _ = timeout_at((last.began + latest).into(), reached).await;
-        // The scan owns the permit, because it continues when its caller no longer waits.
-        let permit = disk.scans.clone().acquire_owned().await;
+        // The scan owns the turn, because it continues when its caller no longer waits.
+        let turn: Turn = Box::pin(SCANS.take(&fleet)).await;
         let (began, disk) = (Instant::now(), disk.now());
         let look = move || {
             let bytes = disk_usage(&home);
-            drop(permit);
+            drop(turn);
             let low = disk.spare.and_then(|_| last.low.or(bytes));
             HomeSize { bytes, is_known: true, began, took: began.elapsed(), disk, low }
         };
-        spawn_blocking(look).await.unwrap_or(HomeSize { began, disk, ..last })
+        apart(look).await.unwrap_or(HomeSize { began, disk, ..last })
     }
 }
 
@@ -263,13 +264,16 @@ mod tests {
     /// An agent that restarts often keeps the time of its last scan, so that its HOME is still
     /// scanned.
     #[tokio::test]
-    async fn a_due_scan_starts_at_once() {
+    async fn a_due_scan_starts_at_once_beside_the_scans_of_another_fleet() {
+        let [slow, fleet]: [FleetName; 2] = ["slow", "f"].map(|it| it.parse().unwrap());
+        let _long_scans: Vec<Turn> =
+            std::iter::from_fn(|| futures::FutureExt::now_or_never(SCANS.take(&slow))).collect();
         let home = tempfile::tempdir().unwrap();
         let (told, disk) = watch::channel(Disk::default());
-        let disk = DiskGrowth { disk, scans: Arc::new(Semaphore::new(1)) };
+        let disk = DiskGrowth { disk };
         let last = HomeSize { began: Instant::now() - PAUSE_FULL, ..HomeSize::unknown(&disk) };
         told.send_replace(Disk { growth: GIB / 2, spare: None });
-        let next = next(disk, home.path().into(), GIB, last);
+        let next = next(disk, fleet, home.path().into(), GIB, last);
         let looked = tokio::time::timeout(Duration::from_secs(20), next).await.unwrap();
         assert!(looked.is_known && looked.disk.growth == GIB / 2);
     }

@@ -4,12 +4,14 @@
 //! agent was stopped, moved or deleted. Logs can also grow too large while no daemon runs.
 
 use std::{
-    fs,
+    fs::{self, File},
+    io,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
 use fleet_process::{LogFile, disk_room};
+use fleet_runtime::clock;
 use fleet_types::AgentId;
 
 use super::log_masks;
@@ -20,9 +22,40 @@ const LOG_KEPT: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// Free space that a daemon needs to start, in bytes.
 const ROOM_BYTES: u64 = 64 << 20;
 
+/// Ending of the file with the uid limit of the last purge that has erased the logs of a name.
+const PURGED: &str = ".log.purged";
+
+/// The endings of an agent's files.
+const ENDINGS: [&str; 7] =
+    [".log", ".log.1", ".log.times", ".log.masks", ".actions", ".actions.1", PURGED];
+
+/// Removes the log and the actions of a name from `directory`. This blocks.
+pub(crate) fn erase(directory: &Path, agent: &AgentId) -> io::Result<()> {
+    for ending in ENDINGS {
+        match fs::remove_file(directory.join(format!("{agent}{ending}"))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+    }
+    // The host confirms the purge next, so a power cut must not bring the files back.
+    File::open(directory.join(agent.fleet.as_str())).map_or(Ok(()), |fleet| fleet.sync_all())
+}
+
+/// Returns whether the logs of a name belong to an agent that is newer than a purge. This blocks.
+pub(crate) fn is_noted(directory: &Path, agent: &AgentId, below_uid: u32) -> bool {
+    let note = fs::read_to_string(directory.join(format!("{agent}{PURGED}")));
+    note.is_ok_and(|it| it.parse().is_ok_and(|noted: u32| noted >= below_uid))
+}
+
+/// Notes that the logs of a name are newer than a purge from now on. This blocks.
+pub(crate) fn note_purge(directory: &Path, agent: &AgentId, below_uid: u32) -> io::Result<()> {
+    fs::create_dir_all(directory.join(agent.fleet.as_str()))?;
+    fs::write(directory.join(format!("{agent}{PURGED}")), below_uid.to_string())
+}
+
 /// Removes old logs below `directory`, except those of agents for which `here` returns true.
 pub(crate) fn remove_old(directory: &Path, here: impl Fn(&AgentId) -> bool) {
-    let Some(oldest) = SystemTime::now().checked_sub(LOG_KEPT) else { return };
+    let Some(oldest) = clock::expiry_time().and_then(|it| it.checked_sub(LOG_KEPT)) else { return };
     for fleet in entries(directory) {
         for log in entries(&fleet) {
             let is_here = agent(&fleet, &log).is_none_or(|agent| here(&agent));
@@ -62,27 +95,47 @@ fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 /// Returns the agent that a log file belongs to; none for other files.
 fn agent(fleet: &Path, log: &Path) -> Option<AgentId> {
     let name = log.file_name()?.to_str()?;
-    let ends: [&str; 6] = [".log", ".log.1", ".log.times", ".log.masks", ".actions", ".actions.1"];
-    let agent = ends.into_iter().find_map(|end| name.strip_suffix(end))?;
+    let agent = ENDINGS.into_iter().find_map(|end| name.strip_suffix(end))?;
     format!("{}/{agent}", fleet.file_name()?.to_str()?).parse().ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::SystemTime;
+
+    use fleet_types::Timestamp;
+
     use super::*;
+
+    #[test]
+    fn the_note_of_a_purge_spares_the_next_agent_only_from_that_purge() {
+        let directory = tempfile::tempdir().unwrap();
+        let (logs, agent): (&Path, AgentId) = (directory.path(), "f/a".parse().unwrap());
+        erase(logs, &agent).unwrap();
+        note_purge(logs, &agent, 7).unwrap();
+        // Later releases must read these bytes.
+        assert_eq!(fs::read(logs.join("f/a.log.purged")).unwrap(), b"7");
+        assert_eq!([6, 7, 8].map(|uid| is_noted(logs, &agent, uid)), [true, true, false]);
+        for name in ["a.log", "a.log.1", "a.actions", "a.actions.1", "a-2.log"] {
+            fs::write(logs.join("f").join(name), "").unwrap();
+        }
+        erase(logs, &agent).unwrap();
+        assert_eq!(Vec::from_iter(entries(&logs.join("f"))), [logs.join("f/a-2.log")]);
+    }
 
     #[test]
     fn only_old_logs_of_agents_that_left_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         let fleet = directory.path().join("f");
         fs::create_dir(&fleet).unwrap();
-        let old = SystemTime::now() - LOG_KEPT - Duration::from_secs(60);
+        // This machine's calendar is 100 days ahead of the cluster's time.
+        clock::set_told(Timestamp(clock::now().0 - 100 * 86_400_000));
+        let late = SystemTime::now() - Duration::from_secs(100 * 86_400);
+        let old = late - LOG_KEPT - Duration::from_secs(60);
         let logs = ["here.log", "left.log", "left.log.1", "late.log", "notes.txt", "left.actions"];
         for name in logs {
             let file = fs::File::create(fleet.join(name)).unwrap();
-            if name != "late.log" {
-                file.set_modified(old).unwrap();
-            }
+            file.set_modified(if name == "late.log" { late } else { old }).unwrap();
         }
         fs::write(directory.path().join("no fleet"), "").unwrap();
         remove_old(directory.path(), |agent| agent.agent.as_str() == "here");

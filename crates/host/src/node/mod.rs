@@ -20,6 +20,7 @@
 //! - `rest.rs` drives the table of rest, and `memory.rs` knows how much memory is left.
 //! - `trimming.rs` moves the memory of resting agents to swap, within `swap_budget.rs`.
 
+pub(crate) mod builds;
 pub(crate) mod calls;
 pub(crate) mod crash_history;
 pub mod disk;

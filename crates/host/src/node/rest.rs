@@ -14,11 +14,11 @@ use std::{
 };
 
 use fleet_process::{Freezer, Load, LoadMeter, MemoryGroup, MemoryWatch, ReadAhead, SwapState};
-use fleet_runtime::clock::boot_ms;
+use fleet_runtime::{clock::boot_ms, shares::Queue};
 use fleet_supervision::rest::{self, Action, Event, Key, Rules, State, Table, Trim, Usage, View};
 use fleet_types::AgentId;
 use tokio::{
-    sync::{Notify, Semaphore, watch},
+    sync::{Notify, watch},
     time::{Instant, timeout_at},
 };
 
@@ -57,7 +57,7 @@ pub(crate) struct Rests {
     /// Wakes the task, which makes no ticks without such agents.
     pub(super) tick_wanted: Notify,
     /// Limits the HOMEs of resting agents on which the node works at a time.
-    pub(crate) disk_turns: Semaphore,
+    pub(crate) disk_turns: Queue,
 }
 
 /// The rest of one agent, which its task shares with the node.
@@ -234,7 +234,7 @@ impl Rests {
             by_id: Mutex::default(),
             ticking: Mutex::default(),
             tick_wanted: Notify::new(),
-            disk_turns: Semaphore::new(cores.max(2)),
+            disk_turns: Queue::new(2 * cores.max(2), cores.max(2)),
         }
     }
 

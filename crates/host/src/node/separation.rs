@@ -16,7 +16,7 @@ use fleet_definition::{
 use fleet_mutants::{Mutant, planted};
 use fleet_process::{Audience, Group, PortFilter, PortRules};
 use fleet_proto::{convert::host::parse_agent, host::Assignment};
-use fleet_types::AgentId;
+use fleet_types::{AgentId, limits::BUILD_UIDS};
 
 /// The port filter of this node.
 pub(crate) struct Separation {
@@ -81,7 +81,10 @@ impl Separation {
         let fleet = if planted(Mutant::OneFleetForPorts) { 0 } else { fleet };
         let rules: PortRules = PortRules::new(fleet, block(assignment), audience);
         self.filter.set(assignment.uid, &rules)?;
-        self.agents.lock().expect("no holder panics").insert(assignment.uid, id);
+        // The rules of a build stay until the next build, because its agent may be elsewhere.
+        if !BUILD_UIDS.contains(&assignment.uid) {
+            self.agents.lock().expect("no holder panics").insert(assignment.uid, id);
+        }
         Ok(())
     }
 

@@ -8,6 +8,8 @@ use tokio::sync::watch;
 
 /// Most WebSockets of one agent.
 pub(crate) const SOCKETS_MAX: usize = 64;
+/// Most WebSockets of an agent with a host name, where each visitor may have one.
+pub(crate) const WEBSITE_SOCKETS_MAX: usize = 512;
 
 /// The public WebSockets of this node's agents.
 #[derive(Default)]
@@ -37,12 +39,12 @@ impl Sockets {
         number_of(id, &self.open.lock().expect("no holder panics"))
     }
 
-    /// Counts a WebSocket until the result is dropped; none if the agent has too many.
-    pub(crate) fn count(&self, id: &AgentId) -> Option<Arc<AgentId>> {
+    /// Counts a WebSocket until the result is dropped; none if the agent has `most` already.
+    pub(crate) fn count(&self, id: &AgentId, most: usize) -> Option<Arc<AgentId>> {
         let mut open = self.open.lock().expect("no holder panics");
         open.retain(|it| it.strong_count() > 0);
         let own: usize = number_of(id, &open);
-        let counted: Option<Arc<AgentId>> = (own < SOCKETS_MAX).then(|| Arc::new(id.clone()));
+        let counted: Option<Arc<AgentId>> = (own < most).then(|| Arc::new(id.clone()));
         open.extend(counted.as_ref().map(Arc::downgrade));
         counted
     }

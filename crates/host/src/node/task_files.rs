@@ -12,7 +12,7 @@ use std::{
 
 use fleet_home::{
     Homes,
-    task_archive::{Archive, REPLY},
+    task_archive::{Archive, Cipher, REPLY},
     task_folder::{DIRECTORY, Output, TaskFolders, result_name},
     task_inputs::TaskInputs,
 };
@@ -26,6 +26,7 @@ use fleet_proto::{
     },
     storage::TaskArchive,
 };
+use fleet_runtime::clock;
 use fleet_types::{AgentId, TaskId, limits::TASK_TEXT_BYTES_MAX};
 use tokio::{task::spawn_blocking, time::sleep};
 use tonic::{Code, Request, Response, Status};
@@ -66,6 +67,7 @@ pub struct TaskFolder {
     task: TaskId,
     revision: u64,
     keep_seconds: u64,
+    result_key: Vec<u8>,
     /// True if the folder's content can only stem from an earlier attempt.
     is_stale: bool,
     has_session: bool,
@@ -172,10 +174,11 @@ impl Disk {
                 SystemTime::now(),
             )?;
         }
+        let cipher: Cipher = Cipher::new(&request.result_key);
         let mut failure: io::Error = ErrorKind::NotFound.into();
         // The digests make a lock needless, although a round may be changing the copy.
         for state in ["home", "copy"].map(|state| self.homes.of(&agent).state_path(state)) {
-            match TaskFolders::open(&state).and_then(|it| read(it.result(&name)?)) {
+            match TaskFolders::open(&state).and_then(|it| read(it.result(&name, &cipher)?)) {
                 Ok(response) => return Ok(response),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => failure = error,
@@ -185,7 +188,7 @@ impl Disk {
     }
 
     fn sweep(&self) -> io::Result<()> {
-        let now: SystemTime = SystemTime::now();
+        let Some(now) = clock::expiry_time() else { return Ok(()) };
         for agent in self.homes.all() {
             let Ok(folders) = TaskFolders::open(self.homes.of(&agent).home()) else { continue };
             let latest: Arc<Mutex<Latest>> = self.latest(&agent);
@@ -236,6 +239,7 @@ impl TaskFiles {
             task: TaskId(request.task),
             revision: request.revision,
             keep_seconds: request.keep_seconds,
+            result_key: request.result_key.clone(),
             is_stale: request.is_first_call && !request.is_filled,
             has_session: !request.session.is_empty(),
             note: String::new(),
@@ -333,18 +337,20 @@ impl TaskFolder {
         text: String,
     ) -> io::Result<RunAttemptResponse> {
         let name: String = result_name(self.task, self.revision, self.keep_seconds);
+        let cipher: Cipher = Cipher::new(&self.result_key);
         // A restarted daemon may have stored the result and deleted the folder before.
-        let archive: Archive = if let Ok(stored) = folders.result(&name) {
+        let archive: Archive = if let Ok(stored) = folders.result(&name, &cipher) {
             stored
         } else {
             let outputs: Vec<Output> = folders.outputs(folder)?;
-            let mut stored: io::Result<Archive> = folders.store_result(&name, &text, &outputs);
+            let mut stored: io::Result<Archive> =
+                folders.store_result(&name, &cipher, &text, &outputs);
             if stored.as_ref().is_err_and(is_disk_fault) && !self.has_session {
                 // These parts would go after the reply anyway, and their room may suffice.
                 stored = ["in", "after", "work"]
                     .iter()
                     .try_for_each(|part| folders.remove(&format!("{folder}/{part}")))
-                    .and_then(|()| folders.store_result(&name, &text, &outputs));
+                    .and_then(|()| folders.store_result(&name, &cipher, &text, &outputs));
             }
             match stored {
                 Err(error) if outputs.is_empty() && text.len() <= TASK_TEXT_BYTES_MAX => {
@@ -359,6 +365,10 @@ impl TaskFolder {
                 stored => stored?,
             }
         };
+        // If this node's calendar is behind, its correction would shorten the result's term.
+        if let Some(now) = clock::file_time().filter(|it| *it > SystemTime::now()) {
+            let _ = folders.hold(&name, Duration::ZERO, now);
+        }
         let start: Vec<u8> = archive.read(REPLY, 0)?;
         let archive: TaskArchive = archive.describe(self.revision);
         let mut answer: RunAttemptResponse =
@@ -442,5 +452,30 @@ impl TaskFileService for TaskFiles {
 
     async fn fill_folder(&self, request: Request<FillFolderRequest>) -> Answer<FillFolderResponse> {
         self.answer(move |disk| disk.fill(request.get_ref())).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_types::Timestamp;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_calendar_that_is_ahead_deletes_no_result_early() {
+        let day = |count: u64| SystemTime::now() - Duration::from_secs(count * 86_400);
+        let root = tempfile::tempdir().unwrap();
+        let files: TaskFiles = TaskFiles::open(root.path(), &root.path().join("homes"));
+        let results: PathBuf = files.home(&"f/a".parse().unwrap()).join(".tasks/results");
+        fs::create_dir_all(&results).unwrap();
+        let terms_of_a_week: [PathBuf; 2] = [106, 108].map(|age| {
+            let path: PathBuf = results.join(format!("{age}.604800"));
+            fs::File::create(&path).unwrap().set_modified(day(age)).unwrap();
+            path
+        });
+        // This machine's calendar is 100 days ahead of the cluster's time.
+        clock::set_told(Timestamp(clock::now().0 - 100 * 86_400_000));
+        files.0.sweep().unwrap();
+        assert_eq!(terms_of_a_week.map(|it| it.exists()), [true, false]);
     }
 }

@@ -3,7 +3,8 @@
 //! `TASK` has the output as the agent wrote it, and `TASK-masked` has it without secrets. The node
 //! masks while it writes, because the log outlasts both the agent and the values of its secrets.
 //! The output is only for people, so a failure to write it fails no task.
-//! A symbolic link `FILE.FLEET` beside each file lets a purge find the output of a fleet.
+//! The symbolic links `FILE.FLEET` and `FILE.FLEET+AGENT` beside each file let a purge find the
+//! output of a fleet or of an agent.
 
 use std::{
     fs::{self, DirBuilder},
@@ -15,7 +16,7 @@ use std::{
 };
 
 use fleet_home::room::{Admitted, admit};
-use fleet_types::{FleetName, TaskId, limits::TASK_TEXTS_KEPT_MS};
+use fleet_types::{AgentId, TaskId, limits::TASK_TEXTS_KEPT_MS};
 use tokio::{
     fs::File,
     io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt},
@@ -43,7 +44,7 @@ pub(crate) struct TaskLogs {
 /// The output of one attempt in one of the two files.
 pub(crate) struct TaskLog {
     path: PathBuf,
-    fleet: FleetName,
+    agent: AgentId,
     number: u32,
     /// The file once it is open, and the number of bytes that the agent has sent.
     written: Mutex<(Option<File>, usize)>,
@@ -69,22 +70,33 @@ fn clean(directory: &Path) -> io::Result<()> {
     paths.filter(|link| !link.exists()).try_for_each(fs::remove_file)
 }
 
-/// Deletes the output of a fleet's tasks. This blocks.
-pub(crate) fn erase(data_dir: &Path, fleet: &FleetName) -> io::Result<()> {
-    let entries: fs::ReadDir = match fs::read_dir(data_dir.join(DIRECTORY)) {
+/// Returns the ending of the links to an agent's output. No fleet has such a name.
+pub(crate) fn ending_of(agent: &AgentId) -> String {
+    format!("{}+{}", agent.fleet, agent.agent)
+}
+
+/// Deletes the output whose links have an ending: a fleet's name, or [`ending_of`] an agent. This
+/// blocks.
+pub(crate) fn erase(data_dir: &Path, ending: &str) -> io::Result<()> {
+    let directory: PathBuf = data_dir.join(DIRECTORY);
+    let entries: fs::ReadDir = match fs::read_dir(&directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
     for entry in entries {
         let link: PathBuf = entry?.path();
-        if link.extension().is_some_and(|it| it == fleet.as_str()) {
-            if link.exists() {
-                fs::remove_file(link.with_extension(""))?;
+        let rest: Option<&str> = link.extension().and_then(|it| it.to_str()?.strip_prefix(ending));
+        if rest.is_some_and(|it| it.is_empty() || it.starts_with('+')) {
+            for path in [link.with_extension(""), link] {
+                // The cleanup may have been faster.
+                match fs::remove_file(path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    removed => removed?,
+                }
             }
-            fs::remove_file(link)?;
         }
     }
-    Ok(())
+    fs::File::open(directory)?.sync_all()
 }
 
 impl TaskLogs {
@@ -110,14 +122,14 @@ impl TaskLogs {
     /// Returns the log for the attempt with this number.
     pub(crate) fn of(
         &self,
-        fleet: &FleetName,
+        agent: &AgentId,
         task: TaskId,
         number: u32,
         is_masked: bool,
     ) -> TaskLog {
         TaskLog {
             path: self.path(task, is_masked),
-            fleet: fleet.clone(),
+            agent: agent.clone(),
             number,
             written: Mutex::default(),
         }
@@ -159,9 +171,11 @@ impl TaskLog {
                 let mut options = File::options();
                 let mut opened =
                     options.append(true).create(true).mode(0o600).open(&self.path).await?;
-                let link: PathBuf = self.path.with_extension(self.fleet.as_str());
-                if !link.is_symlink() {
-                    symlink(self.path.file_name().unwrap_or_default(), link)?;
+                for ending in [self.agent.fleet.to_string(), ending_of(&self.agent)] {
+                    let link: PathBuf = self.path.with_extension(ending);
+                    if !link.is_symlink() {
+                        symlink(self.path.file_name().unwrap_or_default(), link)?;
+                    }
                 }
                 if self.number > 1 {
                     let heading = format!("\n--- attempt {} ---\n", self.number);

@@ -18,9 +18,12 @@ use fleet_proto::{
     host::Assignment,
     v1::{agent_spec::Network, refused_host::Reason},
 };
-use fleet_types::{HostList, HostPattern};
+use fleet_types::{HostList, HostPattern, HostPort};
 use http_body_util::{BodyExt, Limited};
-use hyper::{Request, StatusCode, Uri, header::HOST};
+use hyper::{
+    Request, StatusCode, Uri,
+    header::{CONTENT_TYPE, HOST},
+};
 use serde_json::Value;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -34,18 +37,18 @@ const NODE_PAUSE: Duration = Duration::from_millis(34);
 const LIMITED_PAUSE: Duration = Duration::from_secs(60);
 /// Pause between two looks at a queue that is not empty.
 const LOOK: Duration = Duration::from_millis(250);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_BYTES_MAX: usize = 16 << 10;
 
 /// The limits that all questions of the node share.
-struct Pace {
+pub(super) struct Pace {
     turns: tokio::sync::Mutex<Interval>,
     /// Servers that have answered with status 429, with the times.
     limited: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Pace {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut turns = interval(NODE_PAUSE);
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self { turns: turns.into(), limited: Mutex::default() }
@@ -57,6 +60,24 @@ impl Pace {
         limited.contains_key(server)
     }
 
+    /// Sends a request in its turn, unless its server has got too many.
+    pub(super) async fn ask<F: Future<Output = Option<(StatusCode, Value)>>>(
+        &self,
+        uri: Uri,
+        send: impl FnOnce(Uri) -> F,
+    ) -> Option<(StatusCode, Value)> {
+        let server: String = server_of(&uri);
+        self.turns.lock().await.tick().await;
+        if self.is_limited(&server) {
+            return None;
+        }
+        let answer: (StatusCode, Value) = timeout(ANSWER_TIMEOUT, send(uri)).await.ok()??;
+        if answer.0 == StatusCode::TOO_MANY_REQUESTS {
+            self.limited.lock().expect("no holder panics").insert(server, Instant::now());
+        }
+        Some(answer)
+    }
+
     /// Returns once an answer to one of the `questions` counts a message.
     async fn await_guest<F: Future<Output = Option<(StatusCode, Value)>>>(
         &self,
@@ -66,24 +87,15 @@ impl Pace {
         // Telegram limits the unknown tokens of each address, so a refused token gets one attempt.
         let mut refused = BTreeSet::new();
         loop {
-            for Question { url, count } in questions() {
+            for Question { url, count, .. } in questions() {
                 let uri = url.parse::<Uri>().ok().filter(|_| !refused.contains(&url));
                 let Some(uri) = uri else { continue };
-                let server = server_of(&uri);
                 let host = uri.host().map(str::to_owned);
-                self.turns.lock().await.tick().await;
-                if self.is_limited(&server) {
-                    continue;
-                }
-                let Ok(Some((status, body))) = timeout(ANSWER_TIMEOUT, get(uri)).await else {
-                    continue;
-                };
+                let Some((status, body)) = self.ask(uri, &get).await else { continue };
                 if status.is_client_error() {
                     tracing::info!(host, %status, "a chat service does not say whether a guest waits");
                 }
-                if status == StatusCode::TOO_MANY_REQUESTS {
-                    self.limited.lock().expect("no holder panics").insert(server, Instant::now());
-                } else if status.is_client_error() {
+                if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS {
                     refused.insert(url);
                 } else if body.pointer(&count).and_then(Value::as_u64).is_some_and(|it| it > 0) {
                     return;
@@ -94,15 +106,20 @@ impl Pace {
     }
 }
 
-fn server_of(uri: &Uri) -> String {
+pub(super) fn host_at(uri: &Uri) -> Option<HostPort> {
+    let hosts = HostList::of_server(&format!("{}://{}", uri.scheme()?, uri.authority()?));
+    let [HostPattern::Exact(host)] = hosts.entries() else { return None };
+    Some(host.clone())
+}
+
+pub(super) fn server_of(uri: &Uri) -> String {
     uri.authority().map(ToString::to_string).unwrap_or_default()
 }
 
 impl Proxy {
     /// Returns those addresses of a server that an agent may reach.
     async fn open_addresses(&self, agent: &Assignment, uri: &Uri) -> Option<Vec<SocketAddr>> {
-        let hosts = HostList::of_server(&format!("{}://{}", uri.scheme()?, uri.authority()?));
-        let [HostPattern::Exact(host)] = hosts.entries() else { return None };
+        let host: &HostPort = &host_at(uri)?;
         let spec = agent.spec.as_ref()?;
         let any =
             || Policy { stated: [HostPattern::Any].into_iter().collect(), ..Policy::default() };
@@ -125,10 +142,21 @@ impl Proxy {
         Some(found).filter(|it| !it.is_empty())
     }
 
-    async fn get_json(&self, agent: &Assignment, uri: Uri) -> Option<(StatusCode, Value)> {
+    /// Posts `body` in the place of an agent, or without a body gets the address.
+    pub(super) async fn ask_json(
+        &self,
+        agent: &Assignment,
+        uri: Uri,
+        body: Option<&Value>,
+    ) -> Option<(StatusCode, Value)> {
         let addresses = self.open_addresses(agent, &uri).await?;
         let options = outbound::Options { addresses, ..outbound::Options::default() };
-        let request = Request::get(uri.path()).header(HOST, server_of(&uri)).body(String::new());
+        let request = match body {
+            Some(_) => Request::post(uri.path()).header(CONTENT_TYPE, "application/json"),
+            None => Request::get(uri.path()),
+        };
+        let body: String = body.map(Value::to_string).unwrap_or_default();
+        let request = request.header(HOST, server_of(&uri)).body(body);
         let (answer, _connection) = outbound::send(&uri, &options, request.ok()?).await.ok()?;
         let status = answer.status();
         let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await.ok()?;
@@ -139,7 +167,7 @@ impl Proxy {
         let Ok(definition) = self.node.context.definition(&agent) else { return };
         let secret = |name: &str| self.node.secrets.value(agent.uid, name);
         let questions = || definition.backlog_questions(&agent, &secret);
-        pace.await_guest(questions, |uri| Box::pin(self.get_json(&agent, uri))).await;
+        pace.await_guest(questions, |uri| Box::pin(self.ask_json(&agent, uri, None))).await;
         let name = format!("{}/{}", agent.fleet, agent.agent);
         tracing::info!(agent = name, "a guest waits, so the agent starts first");
         self.node.start_queue.note_work(agent.uid, 0);
@@ -185,7 +213,9 @@ mod tests {
     /// Returns the number of questions in 9 s, and whether one has found a guest.
     async fn ask(pace: &Pace, server: &str, answer: fn(u32) -> Option<(u16, u32)>) -> (u32, bool) {
         let asked = Cell::new(0);
-        let questions = || vec![Question { url: format!("http://{server}/t"), count: "/n".into() }];
+        let questions = || {
+            vec![Question { url: format!("http://{server}/t"), count: "/n".into(), webhook: None }]
+        };
         let get = |_| {
             let answer = answer(asked.replace(asked.get() + 1));
             ready(answer.map(|(status, n)| (status.try_into().unwrap(), json!({"n": n}))))

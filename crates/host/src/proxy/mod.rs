@@ -14,6 +14,7 @@
 //!
 //! `policy.rs` decides, `connecting.rs` acts, `slots.rs` limits, and `stream.rs` obeys the lease.
 //! `backlogs.rs` asks chat services for an agent that has not started yet.
+//! `webhooks.rs` moves the webhook of a resting bot away from a lost voter.
 //! `tcp_routes.rs` admits the clients of TCP routes, which share the limits.
 //! This folder may import `agent` and the folders before it.
 
@@ -23,6 +24,7 @@ mod policy;
 mod slots;
 mod stream;
 mod tcp_routes;
+mod webhooks;
 
 use std::{
     collections::BTreeMap,
@@ -36,11 +38,14 @@ use fleet_proto::{
     host::Assignment,
     v1::{RefusedHost, refused_host::Reason},
 };
-use fleet_types::{AgentId, HostPattern, HostPort, limits::REFUSED_HOSTS_MAX};
+use fleet_types::{
+    AgentId, HostPattern, HostPort,
+    limits::{BUILD_UIDS, REFUSED_HOSTS_MAX},
+};
 use tokio::{sync::watch, time::Instant};
 
-pub(crate) use self::tcp_routes::Permit;
 use self::{policy::Policy, slots::Slots, tcp_routes::TcpRoutes};
+pub(crate) use self::{tcp_routes::Permit, webhooks::needs_watching};
 use crate::{agent::context::NodeState, assignments::Assignments};
 
 /// Time in which an agent can cause at most [`REFUSED_HOSTS_MAX`] reports and lines of the log.
@@ -77,6 +82,7 @@ impl Proxy {
         self.tcp_routes.follow(assignments);
         let mut clients = self.by_uid.lock().expect("no holder panics");
         let mut before = std::mem::take(&mut *clients);
+        clients.extend(before.extract_if(BUILD_UIDS, |_, _| true));
         for assignment in assignments.all_shared() {
             let stated = assignment.spec.as_ref().and_then(|it| it.allowed_hosts.as_ref());
             let Some(stated) = stated else { continue };
@@ -102,6 +108,21 @@ impl Proxy {
             clients.insert(assignment.uid, client);
         }
         before.values().for_each(|it| self.node.observed.edit_refused_hosts(&it.id, Vec::clear));
+    }
+
+    /// Puts the list of a build in force, in place of that of the previous build with its uid.
+    pub(crate) fn admit_build(&self, id: &AgentId, assignment: &Assignment) {
+        let stated = assignment.spec.as_ref().and_then(|it| it.allowed_hosts.as_ref());
+        let client = stated.map(|stated| Client {
+            id: id.clone(),
+            assignment: Arc::new(assignment.clone()),
+            policy: watch::Sender::new(Policy { stated: stated.parsed(), ..Policy::default() }),
+            window_start: Instant::now(),
+            reports_in_window: 0,
+        });
+        let mut clients = self.by_uid.lock().expect("no holder panics");
+        clients.remove(&assignment.uid);
+        clients.extend(client.map(|it| (assignment.uid, it)));
     }
 
     /// Reports a host for which the list of an agent lacks the entry `missing`.

@@ -7,56 +7,44 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use fleet_types::{
-    AgentId, AgentName, FleetName, Host, HostPort,
-    limits::{AGENT_PROXY_CONNECTIONS_MAX, PROXY_CONNECTIONS_MAX},
-    share::has_room,
+use fleet_runtime::{
+    held_back,
+    shares::{Part, Pool, Queue, Turn, apart},
 };
-use tokio::sync::Semaphore;
+use fleet_types::{
+    AgentId, Host, HostPort,
+    limits::{AGENT_PROXY_CONNECTIONS_MAX, PROXY_CONNECTIONS_MAX},
+};
 
-/// Most lookups of one fleet at a time. Further lookups wait.
-const FLEET_LOOKUPS_MAX: usize = 8;
+static CONNECTIONS: Pool = Pool::new(PROXY_CONNECTIONS_MAX);
+/// A lookup blocks a thread for as long as a resolver is silent.
+static LOOKUPS: Queue = Queue::new(128, 8);
 
-/// A lookup blocks a thread, and the daemon needs its other threads while a resolver is silent.
-static LOOKUPS: Semaphore = Semaphore::const_new(128);
-
-struct FleetUsage {
-    connections: BTreeMap<AgentName, usize>,
-    lookups: Arc<Semaphore>,
-}
-
-/// The open connections of all fleets.
+/// The number of the open connections of each agent.
 #[derive(Default)]
-pub(super) struct Slots(Mutex<BTreeMap<FleetName, FleetUsage>>);
+pub(super) struct Slots(Mutex<BTreeMap<AgentId, usize>>);
 
 /// A connection that counts until this value is dropped.
 pub(crate) struct Slot {
     all: Arc<Slots>,
     id: AgentId,
-    lookups: Arc<Semaphore>,
+    _part: Part,
 }
 
 impl Slots {
     /// Counts a further connection, or returns the limit in words.
     pub(super) fn take(self: &Arc<Self>, id: &AgentId) -> Result<Arc<Slot>, String> {
-        let mut fleets = self.0.lock().expect("no holder panics");
-        let sum = |fleet: &FleetUsage| fleet.connections.values().sum::<usize>();
-        let total: usize = fleets.values().map(sum).sum();
-        let own = fleets.get(&id.fleet).map_or(0, sum);
-        if !has_room(PROXY_CONNECTIONS_MAX, total + 1, own + 1) {
-            fleet_runtime::held_back::note(&id.fleet, "connections to allowed hosts");
-            return Err(format!("fleet {} has its whole share of {own} connections", id.fleet));
-        }
-        let fleet = fleets.entry(id.fleet.clone()).or_insert_with(|| FleetUsage {
-            connections: BTreeMap::new(),
-            lookups: Arc::new(Semaphore::new(FLEET_LOOKUPS_MAX)),
-        });
-        let open = fleet.connections.entry(id.agent.clone()).or_default();
+        let Some(_part) = CONNECTIONS.take(&id.fleet) else {
+            held_back::note(&id.fleet, "connections to allowed hosts");
+            return Err(format!("fleet {} has its whole share of the connections", id.fleet));
+        };
+        let mut agents = self.0.lock().expect("no holder panics");
+        let open: &mut usize = agents.entry(id.clone()).or_default();
         if *open >= AGENT_PROXY_CONNECTIONS_MAX {
             return Err(format!("agent {id} has {open} open connections"));
         }
         *open += 1;
-        Ok(Arc::new(Slot { all: self.clone(), id: id.clone(), lookups: fleet.lookups.clone() }))
+        Ok(Arc::new(Slot { all: self.clone(), id: id.clone(), _part }))
     }
 }
 
@@ -68,26 +56,21 @@ impl Slot {
             Host::Ip(ip) => return Ok(vec![SocketAddr::new(*ip, port)]),
             Host::Name(name) => name.clone(),
         };
-        let of_fleet = self.lookups.clone().acquire_owned().await.map_err(io::Error::other)?;
-        let of_node = LOOKUPS.acquire().await.map_err(io::Error::other)?;
+        let turn: Turn = LOOKUPS.take(&self.id.fleet).await;
         let look_up = move || {
             // A lookup goes on after the agent has given up, so it keeps counting.
-            let _held = (self, of_fleet, of_node);
+            let _held = (self, turn);
             (name.as_str(), port).to_socket_addrs().map(Vec::from_iter)
         };
-        tokio::task::spawn_blocking(look_up).await?
+        apart(look_up).await?
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut fleets = self.all.0.lock().expect("no holder panics");
-        let Some(fleet) = fleets.get_mut(&self.id.fleet) else { return };
-        if let Some(open @ 2..) = fleet.connections.remove(&self.id.agent) {
-            fleet.connections.insert(self.id.agent.clone(), open - 1);
-        }
-        if fleet.connections.is_empty() {
-            fleets.remove(&self.id.fleet);
+        let mut agents = self.all.0.lock().expect("no holder panics");
+        if let Some(open @ 2..) = agents.remove(&self.id) {
+            agents.insert(self.id.clone(), open - 1);
         }
     }
 }
@@ -108,7 +91,7 @@ mod tests {
         let held = Vec::from_iter((0..40).map(|number| fill("greedy", number)));
         assert_eq!([held[0].len(), held[39].len()], [AGENT_PROXY_CONNECTIONS_MAX, 0]);
         assert!(!fill("other", 0).is_empty());
-        assert_eq!(fleet_runtime::held_back::lately()["greedy"], "connections to allowed hosts");
+        assert_eq!(held_back::lately()["greedy"], "connections to allowed hosts");
         drop(held);
         assert!(slots.0.lock().unwrap().is_empty());
     }

@@ -172,6 +172,7 @@ impl HttpApi {
         let (mut prompt, fingerprint): (Prompt, Fingerprint) =
             parse(self, head.clone(), body, envelope).await?;
         let chain: Chain = Chain::resolve(&sender.client, &mut prompt).await?;
+        self.repeats.forget_if_orphaned(&fingerprint, &sender.client).await;
         let previous: Option<String> = prompt.previous_response_id.take();
         let claim: Option<Claim> = previous
             .as_ref()

@@ -42,7 +42,7 @@ fn completed(mut object: Value, reply: &Reply) -> Value {
 
 impl Completion {
     fn object(&self, kind: &str, choices: &[Value]) -> Value {
-        let Origin { id, created, agent } = &self.origin;
+        let Origin { id, created, agent, .. } = &self.origin;
         let id: String = format!("chatcmpl-{id}");
         json!({"id": id, "object": kind, "created": created, "model": agent, "choices": choices})
     }

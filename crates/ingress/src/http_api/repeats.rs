@@ -25,11 +25,16 @@ use std::{
     time::Duration,
 };
 
+use fleet_client::Client;
 use http::{StatusCode, request::Parts};
 use sha2::{Digest, Sha256};
 use tokio::time::{Instant, sleep};
 
-use super::{header, refusal::Refusal, turn::Turn};
+use super::{
+    header,
+    refusal::Refusal,
+    turn::{Origin, Turn},
+};
 
 /// Time for which a turn waits for the next request with its key.
 const KEPT_FOR_KEY: Duration = Duration::from_secs(600);
@@ -224,6 +229,22 @@ impl Repeats {
                 table.is_swept = false;
                 return;
             }
+        }
+    }
+
+    /// Forgets the turn that a request would repeat, if its agent has been deleted. The next agent
+    /// of that name may belong to another customer.
+    pub(super) async fn forget_if_orphaned(&self, request: &Fingerprint, client: &Client) {
+        let earlier: Option<(Slot, Origin)> = self
+            .table()
+            .entries
+            .range((request.lookup, 0)..=(request.lookup, u64::MAX))
+            .rfind(|(_, entry)| entry.awaits(request))
+            .and_then(|(slot, entry)| Some((*slot, entry.turn.known_origin()?)));
+        if let Some((slot, origin)) = earlier
+            && origin.has_lost_agent(client).await
+        {
+            self.table().entries.remove(&slot);
         }
     }
 

@@ -29,7 +29,7 @@ const OF_AGENT_MAX: usize = 32;
 /// Most open requests of one grant.
 const OF_GRANT_MAX: usize = 512;
 /// Most open requests of one listener. Each takes one of the 1,024 streams of the connection to a
-/// voter, and one of the 2,048 connections that the public entry shares with webhooks.
+/// voter, and one of the 2,560 connections that the public entry shares with webhooks.
 const OPEN_MAX: usize = 960;
 /// Most open requests of all agents and grants of one fleet.
 const OF_FLEET_MAX: usize = 768;

@@ -1,17 +1,24 @@
 //! Runs a turn apart from its request, so that a repeat of the request can take the turn over.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use fleet_client::{Client, chat::Narrator};
 use fleet_proto::{
+    convert::api::timestamp,
+    error::reason,
     resource::shortened,
-    v1::{SendMessageResponse, TokenCounts, send_message_response::Part},
+    v1::{
+        GetAgentRequest, SendMessageResponse, TokenCounts,
+        agent_service_client::AgentServiceClient, send_message_response::Part,
+    },
 };
 use fleet_runtime::clock;
+use fleet_types::Timestamp;
 use http::StatusCode;
 use serde::de::IgnoredAny;
 use serde_json::Value;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
+use tonic::Code;
 
 use super::{
     delivery,
@@ -24,6 +31,8 @@ use super::{
 const DELTAS_BYTES_MAX: usize = 1 << 20;
 /// Most bytes of events. One turn has fewer, but a repeated turn sends its events again.
 const REASONING_BYTES_MAX: usize = 2 << 20;
+/// Longest wait for the leader's word on an agent, because a chat must work without a leader.
+const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
 /// The facts about a turn that are known once an agent has the message.
 #[derive(Clone)]
@@ -34,6 +43,30 @@ pub(super) struct Origin {
     pub(super) agent: String,
     /// Time of the delivery, in seconds since 1970.
     pub(super) created: u64,
+    /// The same by the cluster's time, which also dates the creation of agents.
+    delivered: Timestamp,
+}
+
+impl Origin {
+    /// Returns whether the agent is known to be deleted, even if another agent has its name now.
+    pub(super) async fn has_lost_agent(&self, client: &Client) -> bool {
+        let name: String = format!("fleets/{}", self.agent.replace('/', "/agents/"));
+        let get = |link| {
+            let request: GetAgentRequest = GetAgentRequest { name: name.clone() };
+            async { AgentServiceClient::new(link).get_agent(request).await }
+        };
+        match timeout(LOOKUP_MAX, client.call(get)).await {
+            Ok(Ok(answer)) => answer.agent.and_then(|it| it.create_time).is_some_and(|created| {
+                let delivered = timestamp(self.delivered);
+                (created.seconds, created.nanos) > (delivered.seconds, delivered.nanos)
+            }),
+            Ok(Err(refusal)) => {
+                refusal.code() == Code::NotFound
+                    || reason(&refusal).as_deref() == Some("ID_MISMATCH")
+            }
+            Err(_) => false,
+        }
+    }
 }
 
 /// Numbers of tokens, as OpenAI counts them.
@@ -153,7 +186,8 @@ async fn follow(
     progress.send_modify(|it| it.may_have_arrived = chat.may_have_arrived());
     sent?;
     let agent = shortened(&chat.request().name);
-    let origin: Origin = Origin { id, agent, created: clock::now().0 / 1_000 };
+    let (created, delivered): (u64, Timestamp) = (clock::now().0 / 1_000, clock::cluster_now());
+    let origin: Origin = Origin { id, agent, created, delivered };
     progress.send_modify(|it| it.origin = Some(origin));
     let mut narrator: Narrator = Narrator::default();
     loop {
@@ -204,6 +238,11 @@ impl Turn {
     pub(super) fn is_void(&self) -> bool {
         let progress: &Progress = &self.progress.borrow();
         progress.end.is_some() && !progress.may_have_arrived
+    }
+
+    /// Returns the origin, if an agent has the message already.
+    pub(super) fn known_origin(&self) -> Option<Origin> {
+        self.progress.borrow().origin.clone()
     }
 
     /// Returns the number of bytes of the texts that the turn holds.

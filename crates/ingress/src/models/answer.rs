@@ -51,6 +51,15 @@ impl Refusal {
         Self::new(StatusCode::BAD_GATEWAY, "provider_failed", why)
     }
 
+    /// Returns the error that ends a turn for which a guest has waited long enough.
+    ///
+    /// Both gateways repeat a call after a status of 500 or more, and after words like "timeout".
+    /// OpenClaw also repeats it after an error of an unknown type.
+    pub(super) fn given_up() -> Self {
+        let why: &str = "the model has kept a guest waiting, so this turn ends";
+        Self::new(StatusCode::BAD_REQUEST, "invalid_request_error", why)
+    }
+
     /// Tells the client when to try again.
     pub(super) fn retry_after(self, pause: Duration) -> Self {
         Self { retry_after: Some(pause), ..self }

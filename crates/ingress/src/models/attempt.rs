@@ -14,7 +14,6 @@ use http::{
 };
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame, Incoming};
-use hyper_util::client::legacy;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
@@ -24,6 +23,7 @@ use super::{
     faults::{Cause, Fault, error_in, mentions_money},
     mask::Masks,
     meter::Meter,
+    overflow::Overflow,
     request::Facts,
     target::Target,
 };
@@ -50,11 +50,13 @@ pub(super) struct Failed {
     pub(super) cause: Cause,
     /// The answer for the agent, unless another target succeeds.
     pub(super) response: Box<Response<Body>>,
+    /// None unless the request is too large for the model.
+    pub(super) overflow: Option<Overflow>,
 }
 
 impl Failed {
     pub(super) fn new(cause: Cause, refusal: Refusal) -> Self {
-        Self { cause, response: Box::new(refusal.into_response()) }
+        Self { cause, response: Box::new(refusal.into_response()), overflow: None }
     }
 }
 
@@ -81,6 +83,8 @@ pub(super) struct Attempt {
     /// Receives the result; none once the result is noted, and for a free call.
     failures: Option<Arc<Failures>>,
     began: Instant,
+    /// Time of the latest output, or else of the call.
+    output_at: Instant,
     /// Bytes of the answer that have not left yet.
     held: Vec<u8>,
     /// True for an answer of server-sent events.
@@ -88,6 +92,8 @@ pub(super) struct Attempt {
     has_ended: bool,
     /// True if a refusal has counted already, so that one message does not look like many.
     pub(super) is_repeat: bool,
+    /// Longest time without output while a guest waits. A provider's signs of life do not count.
+    pub(super) guest_patience: Option<Duration>,
 }
 
 impl Drop for Attempt {
@@ -113,10 +119,12 @@ impl Attempt {
             provider: format!("{}{}", target.route.url, target.route.target_agent),
             failures,
             began: Instant::now(),
+            output_at: Instant::now(),
             held: Vec::new(),
             has_events: false,
             has_ended: false,
             is_repeat: false,
+            guest_patience: None,
         }
     }
 
@@ -151,7 +159,9 @@ impl Attempt {
     /// Judges an answer with the status of an error.
     async fn refused(&mut self, mut head: Parts, body: Incoming) -> Failed {
         let text: Vec<u8> = self.masks.without_pieces(answer::error_text(body).await);
-        let fault: Fault = Fault::of(head.status, &error_in(&text));
+        let error = error_in(&text);
+        let fault: Fault = Fault::of(head.status, &error);
+        let overflow = Overflow::of(&error).filter(|_| fault.cause == Cause::Request);
         self.note(&fault);
         let text: Vec<u8> = match fault.cause {
             Cause::Account => return Failed::new(fault.cause, Refusal::neutral()),
@@ -166,7 +176,7 @@ impl Attempt {
             head.status = StatusCode::BAD_REQUEST;
         }
         let response: Response<Body> = answer::head_of(&head, &self.masks).map(|()| whole(text));
-        Failed { cause: fault.cause, response: Box::new(response) }
+        Failed { cause: fault.cause, response: Box::new(response), overflow }
     }
 
     /// Keeps a 200 with an error about the request, for the case that no fallback answers.
@@ -181,17 +191,27 @@ impl Attempt {
         let _ = timeout(ERROR_REST_TIMEOUT, rest).await;
         let text = self.masks.without_pieces(std::mem::take(&mut self.held));
         let response = answer::head_of(head, &self.masks).map(|()| whole(text));
-        Failed { cause, response: Box::new(response) }
+        Failed { cause, response: Box::new(response), overflow: self.inner_overflow() }
+    }
+
+    fn inner_overflow(&self) -> Option<Overflow> {
+        Overflow::of(self.meter.error()?)
     }
 
     /// Reads the next piece of a good answer into `held`.
     async fn read(&mut self, body: &mut Incoming) -> Result<(), Failed> {
-        match timeout(SILENCE_MAX, body.frame()).await {
-            Err(_) => return Err(self.time_out(SILENCE_MAX)),
+        let (since, limit): (Instant, Duration) = match self.guest_patience {
+            Some(patience) => (self.output_at, patience),
+            None => (Instant::now(), SILENCE_MAX),
+        };
+        match timeout_at(since + limit, body.frame()).await {
+            Err(_) => return Err(self.time_out(limit)),
             Ok(Some(Err(_))) => return Err(self.fail("cut", "has cut its answer")),
             Ok(Some(Ok(frame))) => {
                 let piece: Bytes = frame.into_data().unwrap_or_default();
-                self.meter.read(&piece);
+                if self.meter.read(&piece) {
+                    self.output_at = Instant::now();
+                }
                 self.held.extend_from_slice(&piece);
             }
             Ok(None) => {
@@ -239,7 +259,10 @@ impl Attempt {
         loop {
             self.read(body).await?;
             match self.inner_error() {
-                Some((cause, _)) if cause.is_in_request() && has_fallback => {
+                Some((cause, _))
+                    if cause.is_in_request()
+                        && (has_fallback || self.inner_overflow().is_some()) =>
+                {
                     return Err(self.refused_inside(cause, head, body).await);
                 }
                 Some((cause, _)) if cause.is_in_request() => return Ok(()),
@@ -269,14 +292,20 @@ impl Attempt {
     /// agent does not take a part for the whole.
     async fn next(&mut self, body: &mut Incoming) -> Result<Bytes, Error> {
         while self.ready_bytes() == 0 && !self.has_ended {
-            self.read(body).await.map_err(|_| "the provider's answer broke off")?;
-            if let Some((_, true)) = self.inner_error() {
-                if !self.has_events {
-                    return Err("the provider's answer ends with an error".into());
+            let error: Refusal = match self.read(body).await {
+                // After a broken connection, a gateway would let its guest wait once more.
+                Err(_) if self.guest_patience.is_some_and(|it| self.output_at.elapsed() >= it) => {
+                    Refusal::given_up()
                 }
-                self.held = format!("event: error\ndata: {}\n\n", Refusal::neutral().text()).into();
-                self.has_ended = true;
+                Err(_) => return Err("the provider's answer broke off".into()),
+                Ok(()) if matches!(self.inner_error(), Some((_, true))) => Refusal::neutral(),
+                Ok(()) => continue,
+            };
+            if !self.has_events {
+                return Err("the provider's answer ends with an error".into());
             }
+            self.held = format!("event: error\ndata: {}\n\n", error.text()).into();
+            self.has_ended = true;
         }
         let rest: Vec<u8> = self.held.split_off(self.ready_bytes());
         Ok(self.masks.pass(std::mem::replace(&mut self.held, rest).into(), self.has_ended))
@@ -295,15 +324,15 @@ impl Attempt {
     /// if no further target remains.
     pub(super) async fn run(
         mut self,
-        sending: impl Future<Output = Result<Response<Incoming>, legacy::Error>>,
+        sending: impl Future<Output = Result<Response<Incoming>, super::Error>>,
         facts: &Facts,
         fallback_after: Option<Duration>,
     ) -> Result<Response<Body>, Failed> {
-        let limit: Duration = fallback_after.unwrap_or(SILENCE_MAX);
+        let limit: Duration = fallback_after.or(self.guest_patience).unwrap_or(SILENCE_MAX);
         let deadline: Instant = self.began + limit;
         let (head, mut body): (Parts, Incoming) = match timeout_at(deadline, sending).await {
             Ok(Ok(answer)) => answer.into_parts(),
-            Ok(Err(error)) => return Err(self.unreachable(&error)),
+            Ok(Err(error)) => return Err(self.unreachable(&*error)),
             Err(_) => return Err(self.time_out(limit)),
         };
         self.meter.head(head.status, &head.headers);

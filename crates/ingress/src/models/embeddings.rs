@@ -14,7 +14,7 @@ use tonic::Status;
 use super::{
     Body, Entry,
     answer::JSON,
-    faults::{Fault, error_in},
+    faults::{Cause, Fault, error_in},
 };
 use crate::backend::BookUsage;
 
@@ -79,7 +79,8 @@ impl Entry {
     /// Returns a vector for each text, from the model `route/model`.
     ///
     /// # Errors
-    /// Says why there are no vectors, without the provider's address or words.
+    /// Says why there are no vectors, without the provider's address or words. The code is
+    /// `OUT_OF_RANGE` if the model may take fewer or shorter texts.
     pub async fn embed(
         &self,
         agent: &AgentId,
@@ -102,8 +103,14 @@ impl Entry {
             let body = bytes_of(answer.into_body()).await;
             let body = body.ok_or_else(|| failed("gives a broken or overlong answer"))?;
             if !status.is_success() {
-                let why = Fault::of(status, &error_in(&body)).why;
-                return Err(failure(status, format!("{stated} fails with {why}")));
+                let fault: Fault = Fault::of(status, &error_in(&body));
+                let why: String = format!("{stated} fails with {}", fault.why);
+                // llama.cpp refuses a long text with the status 500.
+                let is_long = memchr::memmem::find(&body, b"too large to process").is_some();
+                if is_long || fault.cause == Cause::Request {
+                    return Err(Status::out_of_range(why));
+                }
+                return Err(failure(status, why));
             }
             Ok(body)
         };

@@ -32,6 +32,8 @@ use super::{
     answer::Refusal,
     budgets::{Budgets, Permit},
     buffer::Buffers,
+    causes::Causes,
+    contexts::Contexts,
     counters::Counters,
     embeddings::ForSearch,
     failures::Failures,
@@ -47,6 +49,7 @@ use super::{
     target::{Target, transcription_of},
     tcp_problems::TcpProblems,
     tools::{self, Catalogs},
+    trial::TrialNotes,
     upstream::Upstream,
 };
 use crate::backend::{Backend, BookUsage};
@@ -75,9 +78,15 @@ pub struct Entry {
     pub(super) upstream: Arc<Upstream>,
     pub(super) catalogs: Catalogs,
     pub(super) approved_calls: tools::ApprovedCalls,
+    pub(super) tool_sessions: tools::Sessions,
     pub(super) budgets: Arc<Budgets>,
     pub(super) gateway_trials: GatewayTrials,
+    pub(super) trial_notes: TrialNotes,
     pub(super) shutdowns: Shutdowns,
+    /// The sizes of the contexts of the bots' models.
+    pub contexts: Contexts,
+    /// The true causes of failed turns.
+    pub causes: Causes,
     /// The bots whose model for embeddings does not serve their search.
     pub search_warnings: SearchWarnings,
     /// The reasons why TCP routes fail.
@@ -189,7 +198,10 @@ impl Entry {
             budgets: Budgets::new(counters.clone(), routes.subscribe()),
             failures: Arc::new(Failures::new(routes.subscribe(), data.join("failed-calls"))),
             gateway_trials: GatewayTrials::default(),
+            trial_notes: TrialNotes::default(),
             shutdowns: Shutdowns::default(),
+            contexts: Contexts::default(),
+            causes: Causes::default(),
             search_warnings: SearchWarnings::default(),
             tcp_problems: TcpProblems::default(),
             buffers: Buffers::new(),
@@ -200,6 +212,7 @@ impl Entry {
             upstream: Arc::new(Upstream::new(backend)),
             catalogs: Catalogs::default(),
             approved_calls: tools::ApprovedCalls::default(),
+            tool_sessions: tools::Sessions::default(),
             open_calls: Arc::default(),
         }
     }
@@ -334,6 +347,8 @@ impl Entry {
                 Some(admitted.inspect_err(|refusal| {
                     if refusal.status == StatusCode::BAD_REQUEST {
                         self.failures.note_refusal(&targets[0].subject, refusal.code);
+                    } else if refusal.status == StatusCode::PAYMENT_REQUIRED {
+                        self.causes.note(agent, refusal.why.clone());
                     }
                 })?)
             }
@@ -343,7 +358,10 @@ impl Entry {
                 !it.subject.is_fallback || permit.allows(&it.subject.route, &it.subject.model)
             });
         }
-        let mut admitted = Admitted { head, call, facts, body, permit, is_repeat: false };
+        let is_for_guest: bool = history_tokens.is_some()
+            && self.backend.bot_of(agent).is_some_and(|it| it.has_guests());
+        let mut admitted =
+            Admitted { head, call, facts, body, permit, is_repeat: false, is_for_guest };
         Ok(match history_tokens {
             Some(_) => admitted.pass_turn(self, &targets).await,
             None => admitted.pass(self, &targets).await.unwrap_or_else(|failed| *failed.response),

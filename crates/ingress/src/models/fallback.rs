@@ -4,6 +4,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use http::{Request, Response, StatusCode, request::Parts};
 use hyper::body::Bytes;
+use tokio::time::Instant;
 
 use super::{
     Body, Entry,
@@ -26,6 +27,13 @@ const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
 /// Default wait for an answer that is no stream. The official libraries give up after 600 s.
 const WHOLE_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Time without output after which a guest gets the apology, unless a route allows longer.
+const GUEST_PATIENCE: Duration = Duration::from_secs(120);
+
+/// A gateway may repeat a guest's turn that has failed sooner than this. The loss of the node's
+/// uplink shows after 30 s, and the repeats then last until the bot has left that node.
+const REPEATABLE_FOR: Duration = Duration::from_secs(60);
+
 /// A call that has passed all checks.
 pub(super) struct Admitted<'a> {
     pub(super) head: &'a Parts,
@@ -36,12 +44,15 @@ pub(super) struct Admitted<'a> {
     pub(super) permit: Option<Arc<Permit>>,
     /// True if the targets have refused a longer form of the request.
     pub(super) is_repeat: bool,
+    /// True for a turn of a bot with guests.
+    pub(super) is_for_guest: bool,
 }
 
 impl Admitted<'_> {
     fn timeout_of(&self, target: &Target<'_>) -> Duration {
         match target.route.timeout_seconds {
             0 if self.facts.is_stream => STREAM_TIMEOUT,
+            0 if self.is_for_guest => GUEST_PATIENCE,
             0 => WHOLE_TIMEOUT,
             seconds => Duration::from_secs(seconds.into()),
         }
@@ -54,6 +65,15 @@ impl Admitted<'_> {
         is_last: bool,
     ) -> Result<Response<Body>, Failed> {
         let (route, model): (&str, &str) = target.names();
+        let overflow = entry.contexts.would_cut(target, self.facts.input.tokens());
+        if let Some(overflow) = overflow.filter(|_| target.subject.is_conversation) {
+            if !self.is_repeat {
+                let fault: Fault = Fault::new(Cause::Request, overflow.to_string());
+                entry.failures.note_fault(&target.subject, &fault);
+            }
+            let failed: Failed = Failed::new(Cause::Request, overflow.refusal(self.is_for_guest));
+            return Err(Failed { overflow: Some(overflow), ..failed });
+        }
         let other_model: Option<&str> = Some(model).filter(|it| *it != self.facts.model);
         let mut request: Request<()> =
             target.request(self.head, &self.call, other_model).map_err(|why| {
@@ -81,6 +101,8 @@ impl Admitted<'_> {
         let mut attempt: Attempt =
             Attempt::new(target, meter, self.permit.is_some().then(|| entry.failures.clone()));
         attempt.is_repeat = self.is_repeat;
+        attempt.guest_patience =
+            self.is_for_guest.then(|| self.timeout_of(target).max(GUEST_PATIENCE));
         if is_last {
             request.extensions_mut().insert(LastTarget);
         }
@@ -114,7 +136,7 @@ impl Admitted<'_> {
                 queue.push_back((target, true));
                 continue;
             }
-            let failed = match self.attempt(entry, target, queue.is_empty()).await {
+            let mut failed = match self.attempt(entry, target, queue.is_empty()).await {
                 Ok(response) => {
                     // An error inside the last target's answer proves nothing about the others.
                     if self.permit.is_some() && response.extensions().get::<InnerError>().is_none()
@@ -123,10 +145,19 @@ impl Admitted<'_> {
                             entry.failures.blame_route(&target.subject);
                         }
                     }
+                    entry.causes.forget(&target.subject.agent);
+                    entry.ask_again(target).await;
                     return Ok(response);
                 }
                 Err(failed) => failed,
             };
+            let note = |it| entry.contexts.note(&target.subject, it, self.facts.input.tokens());
+            failed.overflow = failed.overflow.map(note);
+            match failed.overflow {
+                _ if target.subject.is_fallback => {}
+                Some(overflow) => entry.causes.note(&target.subject.agent, overflow.to_string()),
+                None => entry.causes.forget(&target.subject.agent),
+            }
             match failed.cause {
                 // The agent needs this error to repeat the call without the reference. A fallback
                 // would keep the conversation for good, or ignore the reference and its history.
@@ -142,12 +173,35 @@ impl Admitted<'_> {
         Err(error.unwrap_or_else(|| Failed::new(Cause::Provider, Refusal::neutral())))
     }
 
+    /// Puts a shorter form of the request in its place, and returns whether that form is valid.
+    fn replace(&mut self, body: Bytes) -> bool {
+        let Ok(facts) = Facts::of(self.call.path, &self.head.headers, &body) else { return false };
+        self.facts = facts;
+        self.body = body;
+        true
+    }
+
+    /// Returns the answer for a turn that has failed for good.
+    fn end(&self, failed: Failed) -> Response<Body> {
+        match failed.overflow {
+            Some(overflow) => overflow.refusal(self.is_for_guest).into_response(),
+            None => *failed.response,
+        }
+    }
+
     /// Passes the turn of a bot on, and repeats a refused turn with less of its history.
     pub(super) async fn pass_turn(
         &mut self,
         entry: &Entry,
         targets: &[Target<'_>],
     ) -> Response<Body> {
+        let began: Instant = Instant::now();
+        if let Some(context) = entry.context_for(&targets[0]).await
+            && let Some(mut history) = History::read(&self.body)
+            && history.fit(context)
+        {
+            self.replace(history.body());
+        }
         let first = self.body.clone();
         let mut history = None;
         loop {
@@ -160,7 +214,15 @@ impl Admitted<'_> {
                     }
                     return response;
                 }
-                Err(failed) if is_second_turn(&first) => return *failed.response,
+                Err(failed)
+                    if self.is_for_guest
+                        && began.elapsed() >= REPEATABLE_FOR
+                        && failed.cause != Cause::Reference
+                        && failed.overflow.is_none() =>
+                {
+                    return Refusal::given_up().into_response();
+                }
+                Err(failed) if is_second_turn(&first) => return self.end(failed),
                 // OpenRouter refuses a photo as if the model were missing, and llama.cpp with 500.
                 Err(failed) if failed.cause == Cause::Request || self.may_refuse_media(&failed) => {
                     failed
@@ -171,14 +233,14 @@ impl Admitted<'_> {
             if let Some(Err(refusal)) = history.as_ref().map(|it| it.require_whole()) {
                 return refusal.into_response();
             }
-            let Some(body) = history.and_then(|it| it.shorten().then(|| it.body())) else {
-                return *failed.response;
-            };
-            let Ok(facts) = Facts::of(self.call.path, &self.head.headers, &body) else {
-                return *failed.response;
-            };
-            self.facts = facts;
-            self.body = body;
+            let context: Option<u64> = failed.overflow.and_then(|it| it.context);
+            let shorter = history.and_then(|it| {
+                let has_changed: bool = context.is_some_and(|tokens| it.fit_again(tokens));
+                (has_changed || it.shorten()).then(|| it.body())
+            });
+            if !shorter.is_some_and(|body| self.replace(body)) {
+                return self.end(failed);
+            }
             self.is_repeat = true;
         }
     }

@@ -6,6 +6,8 @@
 use http::StatusCode;
 use serde_json::Value;
 
+use super::overflow::Overflow;
+
 /// Codes and types of errors about the key or the account, in lower case.
 const ACCOUNT_CODES: [&str; 16] = [
     "access_terminated",
@@ -134,6 +136,10 @@ impl Fault {
             }
             _ if has_code(&ACCOUNT_CODES) => Cause::Account,
             _ if ACCOUNT_MESSAGES.iter().any(|it| message.starts_with(it)) => Cause::Account,
+            200 | 400 | 413 | 422 | 500 if let Some(overflow) = Overflow::of(error) => {
+                let why: String = format!("status {}, because {overflow}", status.as_u16());
+                return Self::new(Cause::Request, why);
+            }
             200 | 400 | 403 | 404 if REFERENCE_MESSAGES.iter().any(|it| message.contains(it)) => {
                 Cause::Reference
             }

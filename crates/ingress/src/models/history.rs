@@ -42,6 +42,12 @@ const KEPT_DIVISOR: usize = 3;
 /// Most requests with fewer turns, of which the last has none.
 const CUTS_MAX: u32 = 3;
 
+/// This part of a context stays free for the answer.
+const ANSWER_DIVISOR: u64 = 8;
+
+/// The keys that limit an answer. vLLM refuses a request whose answer might not fit.
+const OUTPUT_KEYS: [&str; 3] = ["max_tokens", "max_completion_tokens", "max_output_tokens"];
+
 /// The request for one turn of a conversation.
 pub(super) struct History {
     request: Value,
@@ -163,6 +169,46 @@ impl History {
         dropped > 0
     }
 
+    /// Drops turns, and lowers the limit of the answer, so that the request fits a context of this
+    /// many tokens. Returns whether the request has changed.
+    pub(super) fn fit(&mut self, context: u64) -> bool {
+        let turns = self.turns();
+        let (Some(&first), Some(&last)) = (turns.first(), turns.last()) else { return false };
+        let sum = |messages: &[Value]| -> u64 { messages.iter().map(tokens_of).sum() };
+        let earlier: u64 = sum(&self.messages()[first..last]);
+        let present: u64 = sum(&self.messages()[last..]);
+        // A model reads the keys of a tool's schema, too.
+        let tools: &Value = &self.request["tools"];
+        let keys = (tools.to_string().len() as u64 / TOKEN_BYTES).saturating_sub(tokens_of(tools));
+        // Prices and other languages take half as many tokens again as English instructions.
+        let fixed: u64 = tokens_of(&self.request) + keys - earlier + present / 2;
+        let step: u64 = (context / ANSWER_DIVISOR).max(1);
+        // Whole steps keep the beginning in place while the size of the present turn varies.
+        let room: u64 = context.saturating_sub(fixed + step) / step * step;
+        let has_dropped: bool = self.limit((room * 2 / 3).max(1));
+        let free: u64 = context.saturating_sub(fixed + room.min(earlier * 3 / 2)).max(step);
+        self.limit_answer(free) || has_dropped
+    }
+
+    /// Like [`Self::fit`], after a server has refused the request. The estimate may then be too low,
+    /// so the answer gets only its own part of the context.
+    pub(super) fn fit_again(&mut self, context: u64) -> bool {
+        let has_changed: bool = self.fit(context);
+        self.limit_answer((context / ANSWER_DIVISOR).max(1)) || has_changed
+    }
+
+    /// Returns whether the request has asked for a longer answer.
+    fn limit_answer(&mut self, tokens_max: u64) -> bool {
+        let mut has_changed: bool = false;
+        for key in OUTPUT_KEYS {
+            if self.request[key].as_u64().is_some_and(|it| it > tokens_max) {
+                self.request[key] = tokens_max.into();
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
     /// Drops the earlier attachments, or else some turns. Returns false if nothing earlier is left.
     pub(super) fn shorten(&mut self) -> bool {
         let turns = self.turns();
@@ -230,6 +276,29 @@ mod tests {
             assert_eq!(seen, [(1, 90), (1, 30), (1, 10), (1, 0)], "{turn}");
             assert_eq!(long.body(), history(key, &turn, 0).body());
         }
+    }
+
+    #[test]
+    fn a_request_fits_a_context_with_its_answer() {
+        let turn = json!([{"role": "user", "content": "word ".repeat(20)}]);
+        let mut long = history("messages", &turn, 200);
+        long.request["max_tokens"] = 8_192.into();
+        assert!(!long.fit(200_000));
+        assert!(long.fit(2_048));
+        assert!((700..1_200).contains(&tokens_of(&long.request)), "{}", long.request);
+        assert!(long.request.to_string().contains("answer 199"));
+        assert!((256..600).contains(&long.request["max_tokens"].as_u64().unwrap()));
+        assert!(!long.fit(2_048), "a repeat with the same request would never end");
+    }
+
+    #[test]
+    fn a_refused_first_message_leaves_room_for_an_error_of_the_estimate() {
+        let mut first = history("messages", &json!([{"role": "user", "content": "Hallo"}]), 0);
+        first.request["max_tokens"] = 8_192.into();
+        assert!(first.fit(4_096) && first.request["max_tokens"].as_u64() > Some(4_000));
+        assert!(first.fit_again(4_096));
+        assert_eq!(first.request["max_tokens"], 512);
+        assert!(!first.fit_again(4_096), "a repeat with the same request would never end");
     }
 
     #[test]

@@ -89,8 +89,8 @@ impl Meter {
         }
     }
 
-    /// Reads the next piece of a successful answer.
-    pub(super) fn read(&mut self, piece: &[u8]) {
+    /// Reads the next piece of a successful answer, and returns whether the piece has output.
+    pub(super) fn read(&mut self, piece: &[u8]) -> bool {
         let before: u64 = self.figures.output_tokens();
         match (&mut self.scanner, self.tools.as_deref_mut()) {
             (Some(scanner), Some((finder, _))) => {
@@ -99,11 +99,11 @@ impl Meter {
             (Some(scanner), None) => scanner.read(piece, &mut *self.figures),
             (None, _) => self.raw_bytes += piece.len() as u64,
         }
-        if let Some(permit) = &self.permit
-            && (self.raw_bytes > 0 || self.figures.output_tokens() > before)
-        {
+        let is_output: bool = self.raw_bytes > 0 || self.figures.output_tokens() > before;
+        if is_output && let Some(permit) = &self.permit {
             permit.note_output();
         }
+        is_output
     }
 
     /// Notes the regular end of the answer.

@@ -23,6 +23,8 @@
 //! - `trial.rs` tries a key and a model with a short call of its own.
 //! - `gateway_trial.rs` then lets a bot take two turns.
 //! - `history.rs` shortens the requests of bots, and `shutdowns.rs` asks when their models end.
+//! - `contexts.rs` learns how much text a bot's model takes, also from an `overflow.rs`.
+//! - `causes.rs` remembers a full context or a spent budget, for the error of the agent's turn.
 //!
 //! This folder may import `http_api` and the folders before it.
 
@@ -31,6 +33,8 @@ mod answer;
 mod attempt;
 mod budgets;
 mod buffer;
+mod causes;
+mod contexts;
 mod counters;
 mod embeddings;
 mod entry;
@@ -46,6 +50,7 @@ mod history;
 mod listener;
 mod mask;
 mod meter;
+mod overflow;
 mod plain;
 mod reached;
 mod request;

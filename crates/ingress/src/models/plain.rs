@@ -202,7 +202,7 @@ impl Entry {
         let answer = timeout(ANSWER_TIMEOUT, self.upstream.send(request, target.connection()))
             .await
             .map_err(|_| format!("has not answered for {} s", ANSWER_TIMEOUT.as_secs()))?
-            .map_err(|error| why_unreachable(&error))?;
+            .map_err(|error| why_unreachable(&*error))?;
         // The node could not find the key in a compressed answer.
         if answer.headers().get_all(header::CONTENT_ENCODING).iter().any(|it| it != "identity") {
             return Err("compresses its answer although it was asked not to".into());

@@ -75,8 +75,12 @@ impl ModelEntryService for Entry {
         request: Request<TellOutcomeRequest>,
     ) -> Result<Response<TellOutcomeResponse>, Status> {
         let note: TellOutcomeRequest = request.into_inner();
-        self.backend.resume(&parse_bot(&note.agent)?, note).await?;
-        Ok(Response::new(TellOutcomeResponse {}))
+        let bot = parse_bot(&note.agent)?;
+        if note.is_for_owner {
+            self.backend.tell_owner(&bot, note.text, note.request_id).await?;
+            return Ok(Response::new(TellOutcomeResponse::default()));
+        }
+        self.backend.resume(&bot, note).await.map(Response::new)
     }
 
     async fn read_counters(
@@ -87,6 +91,7 @@ impl ModelEntryService for Entry {
             request.into_inner();
         self.backend.check_leader(addressee).await?;
         self.counters.follow_clock(Timestamp(now_ms));
+        fleet_runtime::clock::set_told(Timestamp(now_ms));
         if !purged_fleets.is_empty() {
             let counters: Arc<Counters> = self.counters.clone();
             let forget = move || counters.forget(&purged_fleets);
@@ -104,6 +109,7 @@ impl ModelEntryService for Entry {
             failed_calls: self.failures.failed_calls(),
             good_call_ages_ms: self.failures.good_call_ages_ms(),
             shutdown_dates: self.shutdowns.dates(),
+            trial_steps: self.trial_steps(),
             reserved: self.budgets.reserved(),
             ..self.counters.since(run, version)
         }))

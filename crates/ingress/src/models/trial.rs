@@ -3,7 +3,11 @@
 //! The node calls the provider itself, because a gateway turns every error into a polite reply, and
 //! its prompt has thousands of tokens. A trial takes no fallback, which would hide a wrong key.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use fleet_core::model::TokenCounts;
 use fleet_proto::{
@@ -17,6 +21,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Bytes;
 use serde_json::{Value, json};
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Entry,
@@ -46,6 +51,9 @@ const OUTPUT_TOKENS: u32 = 16;
 const QUESTION: &str = "Say OK.";
 /// Name of a route that belongs to no fleet, and of its secret.
 const STANDALONE: &str = "main";
+
+/// The tasks whose results wait for their routes, by agent, route, fingerprint and model.
+pub(super) type TrialNotes = Mutex<BTreeMap<(AgentId, String, u64, String), AbortOnDropHandle<()>>>;
 
 /// Returns the paths and the bodies that ask a model, the most widely accepted form first.
 fn questions(api: Api, model: &str) -> Vec<(String, Value)> {
@@ -129,7 +137,7 @@ impl Trial<'_> {
                 Some(upstream) => upstream.send(request, options).await,
                 None => send_once(request, options.unwrap_or_default()).await,
             };
-            let (head, body) = answer.map_err(|it| broken(&why_unreachable(&it)))?.into_parts();
+            let (head, body) = answer.map_err(|it| broken(&why_unreachable(&*it)))?.into_parts();
             if !head.status.is_success() {
                 return Err(self.fault(head.status, error_text(body).await));
             }
@@ -209,7 +217,9 @@ impl Trial<'_> {
 impl Entry {
     /// Carries out a trial for the leader; none if the request lacks its route.
     pub(super) async fn try_route(&self, request: TryModelRequest) -> Option<ModelTrial> {
-        let TryModelRequest { fleet, route, agent, model, is_bot, has_tools, gateway } = request;
+        let is_unbilled: bool = request.is_unbilled;
+        let TryModelRequest { fleet, route, agent, model, is_bot, has_tools, gateway, .. } =
+            request;
         let fleet = fleet?;
         let payer: Option<AgentId> = agent.parse().ok();
         let mut target = Target::called(&fleet, &payer.clone().unwrap_or_else(nobody), &route)?;
@@ -222,7 +232,7 @@ impl Entry {
                 return Some(ModelTrial { state: State::BotFailed.into(), message });
             }
             let route = target.subject.fingerprint;
-            return Some(self.gateway_trials.run(&*self.backend, payer?, trial, route).await);
+            return Some(self.gateway_trials.run(self, payer?, trial, route).await);
         }
         target.subject.model.clone_from(&model);
         target.subject.is_conversation = true;
@@ -235,8 +245,10 @@ impl Entry {
         let verdict = trial.verdict(result.as_ref().err());
         tracing::info!(%agent, route, outcome = verdict.state().as_str_name(), "trial call");
         if let Ok(counts) = &result {
-            let prices = parse_prices(&fleet.prices).unwrap_or_default();
-            self.counters.add(&agent, &route, &model, counts.priced(prices.of(&route, &model)));
+            if !is_unbilled {
+                let prices = parse_prices(&fleet.prices).unwrap_or_default();
+                self.counters.add(&agent, &route, &model, counts.priced(prices.of(&route, &model)));
+            }
             if is_bot {
                 self.shutdowns.watch(&trial.target);
             }
@@ -268,7 +280,8 @@ impl Entry {
     fn note_trial(&self, subject: Subject, fault: Option<Fault>) {
         let mut routes = self.routes.subscribe();
         let failures = self.failures.clone();
-        fleet_runtime::spawn(async move {
+        let Subject { agent, route, fingerprint: of_route, model, .. } = subject.clone();
+        let note = fleet_runtime::spawn(async move {
             let has_route = |all: &Option<Arc<SetRoutesRequest>>| {
                 let fleet = all.as_ref().and_then(|it| it.fleets.get(subject.agent.fleet.as_str()));
                 fleet.is_some_and(|fleet| {
@@ -280,6 +293,10 @@ impl Entry {
                 failures.note_trial(&subject, fault.as_ref());
             }
         });
+        let mut notes = self.trial_notes.lock().expect("no holder panics");
+        notes.retain(|_, it| !it.is_finished());
+        // A key that was refused and not stored may pass its next trial, and then only that counts.
+        notes.insert((agent, route, of_route, model), AbortOnDropHandle::new(note));
     }
 }
 

@@ -17,9 +17,15 @@ use std::{
 use fleet_client::outbound::{self, Options};
 use fleet_proto::error::is_parked;
 use fleet_types::{AgentId, limits::WAKE_SECONDS_MAX};
-use futures::{FutureExt, future::BoxFuture};
-use http::{Request, Response, Uri, header::CONTENT_LENGTH};
-use hyper::body::{Body as _, Incoming};
+use futures::{FutureExt, TryFutureExt, future::BoxFuture};
+use http::{
+    HeaderMap, Request, Response, Uri,
+    header::{CONTENT_LENGTH, HOST, LINK, LOCATION},
+};
+use hyper::{
+    body::{Body as _, Incoming},
+    client::conn::http1,
+};
 use hyper_util::{
     client::legacy::{self, Client, connect::Connected},
     rt::{TokioExecutor, TokioIo, TokioTimer},
@@ -32,7 +38,7 @@ use tonic::Code;
 use super::{Body, Error, reached::Reached};
 use crate::backend::{Backend, Connection};
 
-/// End of the host names under which the pool knows agents. No real host has such a name.
+/// End of the host names under which routes know agents. No real host has such a name.
 const AGENT_DOMAIN: &str = ".agent.invalid";
 
 /// Longest time to open a connection. This includes the wait for an agent that moves.
@@ -93,16 +99,21 @@ impl legacy::connect::Connection for Box<dyn Connection> {
     }
 }
 
-/// Returns the base address under which the pool knows an agent.
+/// Returns the base address under which routes know an agent.
 pub(super) fn base_of(agent: &AgentId) -> String {
     format!("http://{}.{}{AGENT_DOMAIN}", agent.agent, agent.fleet)
 }
 
+fn late(limit: Duration) -> Error {
+    format!("no connection within {} s", limit.as_secs()).into()
+}
+
+/// Returns a connection to an agent, and the port on which the agent listens.
 async fn connect_agent(
     backend: &dyn Backend,
     uri: &Uri,
     start_wait: Duration,
-) -> Result<Box<dyn Connection>, Error> {
+) -> Result<(Box<dyn Connection>, u32), Error> {
     let names = uri.host().and_then(|host| host.strip_suffix(AGENT_DOMAIN)?.split_once('.'));
     let (agent, fleet) = names.ok_or("the address names no agent")?;
     let id = AgentId { fleet: fleet.parse()?, agent: agent.parse()? };
@@ -122,13 +133,63 @@ async fn connect_agent(
     }
 }
 
-/// Opens connections to agents or to addresses.
-#[derive(Clone)]
-enum Connector {
-    /// With the further wait for an agent's start.
-    Agents(Arc<dyn Backend>, Duration),
-    Urls(Arc<Options>, Arc<Reached>, Use),
+/// Replaces the origin `own`, which an agent has taken from `Host`, in its redirects and links.
+/// On the caller's node, that port may belong to another agent.
+fn rebase_links(headers: &mut HeaderMap, own: &str, base: &str) {
+    let rebase = |url: &str| match url.strip_prefix(own) {
+        Some(rest) if rest.is_empty() || rest.starts_with(['/', '?', '>']) => {
+            format!("{base}{rest}")
+        }
+        _ => url.to_owned(),
+    };
+    for (name, value) in headers.iter_mut() {
+        if (name == LOCATION || name == LINK)
+            && let Ok(text) = value.to_str()
+            && let Ok(new) = Vec::from_iter(text.split('<').map(rebase)).join("<").parse()
+        {
+            *value = new;
+        }
+    }
 }
+
+fn exchange(
+    stream: Box<dyn Connection>,
+    request: Request<Body>,
+) -> BoxFuture<'static, hyper::Result<Response<Incoming>>> {
+    let handshake = http1::handshake::<_, Body>(TokioIo::new(stream));
+    let answer = handshake.and_then(|(mut sender, connection)| {
+        fleet_runtime::spawn(connection);
+        sender.send_request(request)
+    });
+    answer.boxed()
+}
+
+/// Sends a request as a program beside the agent would, because many servers refuse each other
+/// `Host`, as a guard against DNS rebinding.
+async fn send_to_agent(
+    backend: &dyn Backend,
+    mut request: Request<Body>,
+) -> Result<Response<Incoming>, Error> {
+    let uri: Uri = request.uri().clone();
+    let start_wait: Duration =
+        request.extensions().get::<LastTarget>().map_or(Duration::ZERO, |_| START_WAIT);
+    // An agent may have to wake before its node opens the connection.
+    let limit: Duration = CONNECTING_MAX + Duration::from_secs(WAKE_SECONDS_MAX) + start_wait;
+    let connecting = timeout(limit, connect_agent(backend, &uri, start_wait));
+    let (stream, port) = connecting.await.map_err(|_| late(limit))??;
+    let host: String = format!("localhost:{port}");
+    request.headers_mut().insert(HOST, host.parse()?);
+    let query: String = uri.query().map(|it| format!("?{it}")).unwrap_or_default();
+    *request.uri_mut() = format!("{}{query}", uri.path()).parse()?;
+    let mut answer: Response<Incoming> = exchange(stream, request).await?;
+    let base: String = format!("http://{}", uri.host().unwrap_or_default());
+    rebase_links(answer.headers_mut(), &format!("http://{host}"), &base);
+    Ok(answer)
+}
+
+/// Opens connections to addresses.
+#[derive(Clone)]
+struct Connector(Arc<Options>, Arc<Reached>, Use);
 
 impl tower::Service<Uri> for Connector {
     type Response = TokioIo<Box<dyn Connection>>;
@@ -140,38 +201,25 @@ impl tower::Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let connector: Self = self.clone();
+        let Self(options, reached, usage) = self.clone();
         let connecting = async move {
-            match &connector {
-                Self::Agents(backend, wait) => connect_agent(backend.as_ref(), &uri, *wait).await,
-                Self::Urls(options, reached, usage) => {
-                    let connect = || outbound::connect_with(&uri, options);
-                    let stream = reached.connect(uri.host().unwrap_or_default(), connect).await?;
-                    break_on_silence(&stream, *usage)?;
-                    Ok(Box::new(stream) as Box<dyn Connection>)
-                }
-            }
+            let connect = || outbound::connect_with(&uri, &options);
+            let stream = reached.connect(uri.host().unwrap_or_default(), connect).await?;
+            break_on_silence(&stream, usage)?;
+            Ok::<_, Error>(Box::new(stream) as Box<dyn Connection>)
         };
-        // An agent may have to wake before its node opens the connection.
-        let waking = match self {
-            Self::Agents(_, wait) => Duration::from_secs(WAKE_SECONDS_MAX) + *wait,
-            Self::Urls(..) => Duration::ZERO,
-        };
-        let limit = CONNECTING_MAX + waking;
-        let late = move || format!("no connection within {} s", limit.as_secs());
-        let timed = timeout(limit, connecting);
-        async move { Ok(TokioIo::new(timed.await.map_err(|_| late())??)) }.boxed()
+        let timed = timeout(CONNECTING_MAX, connecting);
+        async move { Ok(TokioIo::new(timed.await.map_err(|_| late(CONNECTING_MAX))??)) }.boxed()
     }
 }
 
 type Pool = Client<Connector, Body>;
 
 fn pool(connector: Connector) -> Pool {
-    let idle_max: usize = if matches!(connector, Connector::Agents(..)) { 0 } else { 32 };
     Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_MAX)
-        .pool_max_idle_per_host(idle_max)
+        .pool_max_idle_per_host(32)
         .build(connector)
 }
 
@@ -179,8 +227,8 @@ fn pool(connector: Connector) -> Pool {
 pub(super) async fn send_once(
     request: Request<Body>,
     options: Options,
-) -> Result<Response<Incoming>, legacy::Error> {
-    pool(Connector::Urls(Arc::new(options), Arc::default(), Use::Once)).request(request).await
+) -> Result<Response<Incoming>, Error> {
+    Ok(pool(Connector(Arc::new(options), Arc::default(), Use::Once)).request(request).await?)
 }
 
 /// The connections of this node to providers.
@@ -189,23 +237,16 @@ pub(super) struct Upstream {
     /// equal, so that no route uses a connection that only another route's CA has verified.
     to_urls: Mutex<HashMap<Options, (Pool, Instant)>>,
     reached: Arc<Reached>,
-    to_agents: Pool,
-    /// The pool for requests with [`LastTarget`].
-    to_awaited_agents: Pool,
+    backend: Arc<dyn Backend>,
 }
 
 impl Upstream {
     pub(super) fn new(backend: Arc<dyn Backend>) -> Self {
-        Self {
-            to_urls: Mutex::default(),
-            reached: Arc::default(),
-            to_agents: pool(Connector::Agents(backend.clone(), Duration::ZERO)),
-            to_awaited_agents: pool(Connector::Agents(backend, START_WAIT)),
-        }
+        Self { to_urls: Mutex::default(), reached: Arc::default(), backend }
     }
 
     fn new_pool(&self, options: Options, usage: Use) -> Pool {
-        pool(Connector::Urls(Arc::new(options), self.reached.clone(), usage))
+        pool(Connector(Arc::new(options), self.reached.clone(), usage))
     }
 
     fn pool_for(&self, options: Options) -> Pool {
@@ -226,23 +267,16 @@ impl Upstream {
     /// `options` is none if the provider is an agent.
     pub(super) async fn send(
         &self,
-        mut request: Request<Body>,
+        request: Request<Body>,
         options: Option<Options>,
-    ) -> Result<Response<Incoming>, legacy::Error> {
-        if let Some(options) = options {
-            let pool: Pool = match length_of(&request) {
-                Some(..=KEPT_BYTES_MAX) => self.pool_for(options),
-                _ => self.new_pool(options, Use::Once),
-            };
-            return pool.request(request).await;
-        }
-        request
-            .headers_mut()
-            .entry(http::header::HOST)
-            .or_insert(http::HeaderValue::from_static("localhost"));
-        match request.extensions().get::<LastTarget>() {
-            Some(_) => self.to_awaited_agents.request(request).await,
-            None => self.to_agents.request(request).await,
-        }
+    ) -> Result<Response<Incoming>, Error> {
+        let Some(options) = options else {
+            return Box::pin(send_to_agent(self.backend.as_ref(), request)).await;
+        };
+        let pool: Pool = match length_of(&request) {
+            Some(..=KEPT_BYTES_MAX) => self.pool_for(options),
+            _ => self.new_pool(options, Use::Once),
+        };
+        Ok(pool.request(request).await?)
     }
 }

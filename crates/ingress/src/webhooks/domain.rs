@@ -1,6 +1,7 @@
-//! Holds the certificate and the page of the cluster's domain on one node.
+//! Holds the certificate and the page of the cluster's domain, and the agents' host names.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, RwLock, RwLockReadGuard},
     time::Duration,
 };
@@ -8,9 +9,10 @@ use std::{
 use fleet_client::{Identity, Relay, silence::KnownNodes};
 use fleet_page::{Logins, Site};
 use fleet_proto::{
-    host::{GetSiteResponse, OwnCertificate},
+    host::{GetSiteResponse, OwnCertificate, ServedName},
     v1::Member,
 };
+use fleet_types::AgentId;
 use http::{HeaderMap, header::HOST};
 use tokio::{
     sync::{Mutex, watch},
@@ -42,6 +44,13 @@ struct Served {
     page: Option<Arc<Site>>,
 }
 
+/// The host name of an agent.
+#[derive(Clone)]
+struct HostName {
+    stated: ServedName,
+    certificate: Option<Arc<CertifiedKey>>,
+}
+
 /// The domain on this node.
 pub struct Domain {
     pub(super) source: Arc<dyn DomainSource>,
@@ -49,6 +58,7 @@ pub struct Domain {
     pub(super) own_certificate: watch::Sender<Option<OwnCertificate>>,
     identity: Identity,
     served: RwLock<Served>,
+    host_names: RwLock<BTreeMap<String, HostName>>,
     challenge: Mutex<Option<(Instant, Option<Arc<CertifiedKey>>)>>,
 }
 
@@ -72,6 +82,7 @@ impl Domain {
             own_certificate,
             identity,
             served: RwLock::default(),
+            host_names: RwLock::default(),
             challenge: Mutex::default(),
         }
     }
@@ -80,8 +91,41 @@ impl Domain {
         self.served.read().expect("no holder panics")
     }
 
+    /// Returns the host name in a `Host` or in a handshake. The domain wins over an equal name.
+    fn host_name(&self, host: &str) -> Option<HostName> {
+        let names = self.host_names.read().expect("no holder panics");
+        names.get(&name_of(host).to_ascii_lowercase()).filter(|_| !self.may_be(host)).cloned()
+    }
+
+    /// Returns the host name to which a request goes, and its agent.
+    pub(super) fn agent_for(&self, headers: &HeaderMap) -> Option<(String, AgentId)> {
+        let ServedName { name, agent, .. } = self.host_name(host_in(headers))?.stated;
+        Some((name, agent.parse().ok()?))
+    }
+
+    /// Returns the certificate that the cluster has for a host name.
+    pub(super) fn certificate_of(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+        self.host_name(name)?.certificate
+    }
+
+    fn update_host_names(&self, stated: Vec<ServedName>) {
+        let parse = |stated: ServedName| {
+            let known: Option<HostName> =
+                self.host_name(&stated.name).filter(|it| it.stated == stated);
+            known.unwrap_or_else(|| HostName {
+                certificate: from_pem(&stated.certificate_pem),
+                stated,
+            })
+        };
+        let names = stated.into_iter().map(|it| (it.name.clone(), parse(it))).collect();
+        *self.host_names.write().expect("no holder panics") = names;
+    }
+
     /// Takes over new settings or voters. Logins go on, because the page stores none.
-    pub(super) fn update(&self, settings: Option<GetSiteResponse>, voters: Vec<Member>) {
+    pub(super) fn update(&self, mut settings: Option<GetSiteResponse>, voters: Vec<Member>) {
+        // The names stay apart, so that no change of a fleet replaces the page.
+        let names = settings.as_mut().map(|it| std::mem::take(&mut it.host_names));
+        self.update_host_names(names.unwrap_or_default());
         let mut served = self.served.write().expect("no holder panics");
         if served.settings == settings && served.voters == voters {
             return;

@@ -9,18 +9,15 @@
 //! - An unknown agent, a stopped agent, a path that is not public and a wrong password have the
 //!   same answer, so that callers cannot tell these cases apart. For an agent that waits for a
 //!   node, the answer is 503 for every path, which reveals that the agent exists.
+//!
+//! `host_names.rs` answers at the host names of agents, where other rules hold.
 
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use fleet_client::callers::{Caller, Exchange};
 use fleet_page::chat::{self, Chat};
 use fleet_proto::{
-    error::{is_parked, reason},
+    error::{is_parked, is_returning, reason},
     host::CheckPathResponse,
 };
 use fleet_types::{AgentId, limits::WEBHOOK_BYTES_MAX};
@@ -43,6 +40,7 @@ use super::{
     sender,
     sockets::{Handshake, Sockets},
     stored::{Arrival, Inbox, Verdict, storable},
+    waiting::{PAUSE, Place, Places},
 };
 use crate::{
     backend::{Backend, Connection},
@@ -51,15 +49,11 @@ use crate::{
 
 /// Largest request that waits for an agent, in bytes.
 const WAITING_BYTES_MAX: usize = 256 * 1024;
-/// Most requests that may wait at the same time, in total and for one agent.
-const WAITING_MAX: [usize; 2] = [256, 64];
-/// Longest time for which a request waits until its agent has woken.
+/// Longest time for which a request waits until its agent has woken, restarted or moved.
 const WAKE_WAIT_MAX: Duration = Duration::from_secs(fleet_types::limits::WAKE_SECONDS_MAX);
 
 /// Longest time for one attempt to reach an agent.
 const OPENING_MAX: Duration = Duration::from_secs(3);
-/// Pause between two attempts to reach an agent.
-const PAUSE: Duration = Duration::from_millis(250);
 /// Largest request, in bytes.
 const BODY_BYTES_MAX: usize = 25 << 20;
 /// Longest time in which a caller must have sent a small body.
@@ -72,7 +66,7 @@ const DETACHED_MAX: usize = 256;
 const PATIENCE_MIN: Duration = Duration::from_secs(2);
 
 /// The body of a request.
-enum Content {
+pub(super) enum Content {
     /// A small body in memory, whose request can wait for the agent.
     Small(Bytes),
     /// A large or slow body, which passes on while the caller sends it.
@@ -100,31 +94,15 @@ impl Drop for Tally<'_> {
 
 /// Passes requests on to agents.
 pub(super) struct Entry {
-    backend: Arc<dyn Backend>,
-    inbox: Arc<dyn Inbox>,
+    pub(super) backend: Arc<dyn Backend>,
+    pub(super) inbox: Arc<dyn Inbox>,
     detached: Arc<Semaphore>,
     api: PublicApi,
     chat: Arc<Chat>,
     pub(super) domain: Domain,
-    proxies: Vec<IpAddr>,
-    waiting: Mutex<BTreeMap<AgentId, usize>>,
-    sockets: Sockets,
-}
-
-/// A request that waits for its agent. Dropping this value frees its place.
-struct Place<'e> {
-    entry: &'e Entry,
-    id: AgentId,
-}
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        let mut waiting = self.entry.waiting.lock().expect("no holder panics");
-        if let Some(own) = waiting.get_mut(&self.id) {
-            *own -= 1;
-        }
-        waiting.retain(|_, own| *own > 0);
-    }
+    pub(super) proxies: Vec<IpAddr>,
+    pub(super) places: Places,
+    pub(super) sockets: Sockets,
 }
 
 /// Returns whether a later attempt may succeed. A broken connection to a node has no reason.
@@ -170,21 +148,9 @@ impl Entry {
             api,
             domain,
             proxies,
-            waiting: Mutex::default(),
+            places: Places::default(),
             sockets,
         }
-    }
-
-    /// Lets a request wait for its agent, unless too many wait already.
-    fn wait(&self, id: &AgentId) -> Option<Place<'_>> {
-        let mut waiting = self.waiting.lock().expect("no holder panics");
-        let all: usize = waiting.values().sum();
-        let own = waiting.get(id).copied().unwrap_or(0);
-        if all >= WAITING_MAX[0] || own >= WAITING_MAX[1] {
-            return None;
-        }
-        waiting.insert(id.clone(), own + 1);
-        Some(Place { entry: self, id: id.clone() })
     }
 
     /// Reads a small body into memory, or returns the answer to a caller that does not send it.
@@ -218,6 +184,7 @@ impl Entry {
     async fn read_chunked(
         caller: &Arc<Caller>,
         mut body: Incoming,
+        bytes_max: usize,
     ) -> Result<Content, Response<Body>> {
         let end = Instant::now() + CHUNKS_MAX;
         let mut begin = BytesMut::new();
@@ -239,7 +206,7 @@ impl Entry {
                 return Err(away());
             }
         }
-        Ok(Content::Streamed(streamed(begin.freeze(), body, caller.clone())))
+        Ok(Content::Streamed(streamed(begin.freeze(), body, caller.clone(), bytes_max)))
     }
 
     /// Connects to an agent, unless the request would overtake stored requests.
@@ -258,16 +225,34 @@ impl Entry {
         self.backend.open_public(id, path).await
     }
 
-    /// Makes an attempt, and repeats it if the request `may_wait` or the agent wakes.
+    /// Makes an attempt, and repeats it if the agent returns, or if the request is small. Only a
+    /// small request has `bytes` in memory.
     async fn retry<T, F: Future<Output = Result<T, Status>>>(
         &self,
         id: &AgentId,
         began: Instant,
-        may_wait: bool,
+        bytes: Option<usize>,
         attempt: impl Fn() -> F,
     ) -> Result<T, Status> {
-        let mut end = began + WAIT_MAX;
-        let mut place = None;
+        let mut place: Option<Place> = None;
+        let pause = move || {
+            place = place.take().or_else(|| self.places.take(id, bytes.unwrap_or(0)));
+            place.as_ref().map(Place::pause)
+        };
+        Self::retry_within(began, WAIT_MAX, bytes.is_some(), pause, attempt).await
+    }
+
+    /// Makes an attempt, and repeats it for `wait` if the request `may_wait`. While the agent wakes
+    /// or restarts, every request waits, and for longer. `pause` returns none without a place.
+    pub(super) async fn retry_within<T, F: Future<Output = Result<T, Status>>>(
+        began: Instant,
+        wait: Duration,
+        may_wait: bool,
+        mut pause: impl FnMut() -> Option<Duration>,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Status> {
+        let mut end = began + wait;
+        let mut has_hope: bool = may_wait;
         loop {
             // The agent's node may have lost its power a moment ago.
             let refusal = match timeout_at(end.min(Instant::now() + OPENING_MAX), attempt()).await {
@@ -275,21 +260,16 @@ impl Entry {
                 Ok(Err(refusal)) => refusal,
                 Err(_) => Status::unavailable("a node on the way to the agent does not answer"),
             };
-            let is_waking = reason(&refusal).as_deref() == Some("AGENT_WAKING");
-            if is_waking {
-                end = (Instant::now() + WAIT_MAX).min(began + WAKE_WAIT_MAX);
+            if is_returning(&refusal) || reason(&refusal).as_deref() == Some("AGENT_WAKING") {
+                end = (Instant::now() + wait).min(began + WAKE_WAIT_MAX);
+                has_hope = true;
             }
             let may_return = is_away(&refusal) && !is_parked(&refusal);
-            if !(may_wait || is_waking) || !may_return || Instant::now() + 2 * PAUSE > end {
+            if !has_hope || !may_return || Instant::now() + 2 * PAUSE > end {
                 return Err(refusal);
             }
-            if place.is_none() {
-                place = self.wait(id);
-            }
-            if place.is_none() {
-                return Err(refusal);
-            }
-            tokio::time::sleep(PAUSE).await;
+            let Some(pause) = pause() else { return Err(refusal) };
+            tokio::time::sleep_until((Instant::now() + pause).min(end - PAUSE)).await;
         }
     }
 
@@ -303,7 +283,9 @@ impl Entry {
         let path = request.uri().path();
         let page = self.domain.page_for(request.headers());
         let is_chat_or_task = path.starts_with("/v1/") && self.domain.serves(request.headers());
-        let response = if is_chat_or_task || self.api.has_route(path, page.is_some()) {
+        let response = if let Some(addressee) = self.domain.agent_for(request.headers()) {
+            Box::pin(self.serve_host_name(addressee, request, &exchange.0)).await
+        } else if is_chat_or_task || self.api.has_route(path, page.is_some()) {
             // Only a known caller keeps its connection when room is short.
             Box::pin(self.api.answer(request, page.is_some(), || exchange.0.note(true))).await
         } else if chat::is_asked(path) {
@@ -336,7 +318,7 @@ impl Entry {
         let sender: Option<IpAddr> = sender::find(caller.machine, request.headers(), &self.proxies);
         if let Some(handshake) = Handshake::of(&mut request, sender.unwrap_or(caller.machine)) {
             let attempt = || self.backend.open_public(&handshake.id, &handshake.public_path);
-            let opening = self.retry(&handshake.id, Instant::now(), true, attempt);
+            let opening = self.retry(&handshake.id, Instant::now(), Some(0), attempt);
             caller.note(true);
             if let Some(answer) = Box::pin(self.sockets.answer(&handshake, opening, is_away)).await
             {
@@ -348,31 +330,32 @@ impl Entry {
     }
 
     /// Reads a small body completely, so that a slow caller occupies no connection of the agent.
-    async fn receive(
+    pub(super) async fn receive(
         request: Request<Incoming>,
         caller: &Arc<Caller>,
+        bytes_max: usize,
     ) -> Result<(Parts, Content), Response<Body>> {
         // A request without a length and without an encoding has no body.
         let is_chunked: bool = request.headers().contains_key(http::header::TRANSFER_ENCODING);
         let stated: Option<usize> = length(&request).or((!is_chunked).then_some(0));
         let (head, body) = request.into_parts();
         let content: Content = match stated {
-            None => Self::read_chunked(caller, body).await?,
+            None => Self::read_chunked(caller, body, bytes_max).await?,
             Some(length @ ..=WAITING_BYTES_MAX) => {
                 let read: Result<Bytes, Response<Body>> = Self::read(caller, body, length).await;
                 caller.note(read.is_ok());
                 Content::Small(read?)
             }
-            Some(length) if length > BODY_BYTES_MAX => {
+            Some(length) if length > bytes_max => {
                 return Err(said(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large\n"));
             }
-            Some(_) => Content::Streamed(streamed(Bytes::new(), body, caller.clone())),
+            Some(_) => Content::Streamed(streamed(Bytes::new(), body, caller.clone(), bytes_max)),
         };
         Ok((head, content))
     }
 
     /// Counts a request that has not reached its agent, and returns the answer.
-    fn refuse(&self, id: &AgentId, path: &str, refusal: &Status) -> Response<Body> {
+    pub(super) fn refuse(&self, id: &AgentId, path: &str, refusal: &Status) -> Response<Body> {
         tracing::debug!(agent = %id, path, why = refusal.message(), "a webhook was refused");
         if !is_away(refusal) {
             return nothing_here();
@@ -400,7 +383,7 @@ impl Entry {
     async fn respond(&self, request: Request<Incoming>, caller: &Arc<Caller>) -> Response<Body> {
         let uri: Uri = request.uri().clone();
         let Some((id, path)) = addressee(uri.path()) else { return nothing_here() };
-        let (mut head, content) = match Self::receive(request, caller).await {
+        let (mut head, content) = match Self::receive(request, caller, BODY_BYTES_MAX).await {
             Ok(received) => received,
             Err(refusal) => return refusal,
         };
@@ -411,9 +394,10 @@ impl Entry {
         let sender: Option<IpAddr> = sender::find(caller.machine, &head.headers, &self.proxies);
         clean(&mut head.headers);
         let began: Instant = Instant::now();
-        let is_small: bool = matches!(content, Content::Small(_));
+        let bytes: Option<usize> =
+            if let Content::Small(it) = &content { Some(it.len()) } else { None };
         let check: CheckPathResponse =
-            match self.retry(&id, began, is_small, || self.inbox.check(&id, path)).await {
+            match self.retry(&id, began, bytes, || self.inbox.check(&id, path)).await {
                 Ok(check) => check,
                 Err(refusal) => return self.refuse(&id, path, &refusal),
             };
@@ -423,6 +407,7 @@ impl Entry {
                 if check.is_stored
                     && let Some(request) = storable(&head, &body)
                 {
+                    let Some(_place) = self.place_for(&id, bytes) else { return away() };
                     let arrival: Arrival = Arrival {
                         backend: self.backend.clone(),
                         inbox: self.inbox.clone(),
@@ -440,12 +425,13 @@ impl Entry {
         };
         // The sender of a streamed body may be slow itself.
         let mut tally: Tally<'_> =
-            Tally { inbox: &*self.inbox, id: &id, waits_since: is_small.then_some(began) };
-        let opening = self.retry(&id, began, is_small, || self.open(&id, path, check.is_stored));
+            Tally { inbox: &*self.inbox, id: &id, waits_since: bytes.map(|_| began) };
+        let opening = self.retry(&id, began, bytes, || self.open(&id, path, check.is_stored));
         let response: Response<Body> = match opening.await {
             Ok(connection) => {
                 let request: Request<Body> = Request::from_parts(head, body);
-                let response: Response<Body> = self.forward(&id, check, connection, request).await;
+                let response: Response<Body> =
+                    self.forward(&id, check, connection, request, bytes).await;
                 caller.hold(0);
                 caller.note(true);
                 response
@@ -456,6 +442,15 @@ impl Entry {
         response
     }
 
+    /// Admits a request that keeps its connection and its `bytes` until its agent has answered.
+    fn place_for(&self, id: &AgentId, bytes: Option<usize>) -> Option<Place> {
+        let place: Option<Place> = self.places.take(id, bytes.unwrap_or(0));
+        if place.is_none() {
+            self.inbox.note(id, Verdict::Refused("too many requests are open".into()));
+        }
+        place
+    }
+
     /// Sends a request to its agent once, counts the result, and returns the answer.
     async fn forward(
         &self,
@@ -463,29 +458,48 @@ impl Entry {
         check: CheckPathResponse,
         connection: Box<dyn Connection>,
         request: Request<Body>,
+        bytes: Option<usize>,
     ) -> Response<Body> {
+        let Some(place) = self.place_for(id, bytes) else { return away() };
         let path: String = request.uri().path().to_owned();
         match timeout(ANSWERING_MAX, pass(connection, request)).await {
             Ok(Ok(response)) => {
                 if let Some(verdict) = Verdict::of(response.status(), check) {
                     self.inbox.note(id, verdict);
                 }
-                for_sender(response)
+                let keep = move |frame| {
+                    let _kept = &place;
+                    frame
+                };
+                for_sender(response).map(|body| body.map_frame(keep).boxed_unsync())
             }
-            Ok(Err(error)) if is_too_long(&error) => {
+            failed => self.unanswered(id, &path, failed.ok().and_then(Result::err)),
+        }
+    }
+
+    /// Counts a request that has ended with an error, or without one in a timeout, and returns the
+    /// answer.
+    pub(super) fn unanswered(
+        &self,
+        id: &AgentId,
+        path: &str,
+        error: Option<hyper::Error>,
+    ) -> Response<Body> {
+        match error {
+            Some(error) if is_too_long(&error) => {
                 said(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large\n")
             }
             // The sender's body broke off, which is no failure of the agent.
-            Ok(Err(error)) if error.is_user() => {
+            Some(error) if error.is_user() => {
                 said(StatusCode::BAD_REQUEST, "the request is incomplete\n")
             }
-            Ok(Err(error)) => {
+            Some(error) => {
                 tracing::warn!(agent = %id, path, %error, "the agent did not answer a webhook");
                 let why: &str = "the connection to the agent broke before its answer (502)";
                 self.inbox.note(id, Verdict::Failed(why.into()));
                 said(StatusCode::BAD_GATEWAY, "no answer\n")
             }
-            Err(_) => {
+            None => {
                 tracing::warn!(agent = %id, path, "the agent did not answer a webhook in time");
                 self.inbox
                     .note(id, Verdict::Failed("the agent did not answer in time (504)".into()));
@@ -497,14 +511,46 @@ impl Entry {
 
 /// Returns a large body, which passes on to the agent while the caller sends it. `begin` is
 /// the part that was read already.
-fn streamed(begin: Bytes, mut body: Incoming, caller: Arc<Caller>) -> Body {
+fn streamed(begin: Bytes, mut body: Incoming, caller: Arc<Caller>, bytes_max: usize) -> Body {
     use hyper::body::Body as _;
     let frames = futures::stream::poll_fn(move |context| {
         let frame = std::task::ready!(std::pin::Pin::new(&mut body).poll_frame(context));
-        caller.note(frame.is_none() || body.is_end_stream());
+        let is_complete: bool = frame.is_none() || body.is_end_stream();
+        // `begin` has passed on. Nothing could free its room while the caller awaits the answer.
+        if is_complete {
+            caller.hold(0);
+        }
+        caller.note(is_complete);
         std::task::Poll::Ready(frame)
     });
     let begin = (!begin.is_empty()).then(|| Ok(hyper::body::Frame::data(begin)));
     let frames = futures::StreamExt::chain(futures::stream::iter(begin), frames);
-    Limited::new(http_body_util::StreamBody::new(frames), BODY_BYTES_MAX).boxed_unsync()
+    Limited::new(http_body_util::StreamBody::new(frames), bytes_max).boxed_unsync()
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_client::callers::Callers;
+    use hyper::{server::conn::http1, service::service_fn};
+    use hyper_util::rt::TokioIo;
+    use tokio::io::{AsyncWriteExt, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_upload_that_has_passed_on_takes_no_room_from_other_callers() {
+        let callers = Callers::new(2);
+        let [uploader, other] =
+            [1, 2].map(|it| Arc::new(callers.admit([192, 0, 2, it].into()).unwrap()));
+        let (mut near, far) = duplex(1_024);
+        let head = "POST / HTTP/1.1\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n";
+        near.write_all(format!("{head}0\r\n\r\n").as_bytes()).await.unwrap();
+        assert!(uploader.hold(64 << 20));
+        let serve = service_fn(|request: Request<Incoming>| {
+            let body: Body = streamed(Bytes::new(), request.into_body(), uploader.clone(), 1_024);
+            async { body.collect().await.map(|_| said(StatusCode::OK, "")) }
+        });
+        http1::Builder::new().serve_connection(TokioIo::new(far), serve).await.unwrap();
+        assert!(other.hold(1));
+    }
 }

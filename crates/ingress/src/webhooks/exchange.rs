@@ -50,7 +50,7 @@ pub(super) async fn pass(
     let (mut agent, transfer) = http1::handshake(TokioIo::new(connection)).await?;
     // This task ends with the connection, after the last byte of the answer. The caller sees
     // errors.
-    fleet_runtime::spawn(transfer);
+    fleet_runtime::spawn(transfer.with_upgrades());
     Ok(agent.send_request(request).await?.map(|body| body.map_err(Error::from).boxed_unsync()))
 }
 

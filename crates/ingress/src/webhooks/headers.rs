@@ -1,22 +1,25 @@
-//! Removes headers that must not pass between a caller and an agent.
+//! Removes headers that must not pass between a caller and an agent, and adds those of a proxy.
+
+use std::net::{IpAddr, Ipv4Addr};
 
 use http::{
-    HeaderMap,
+    HeaderMap, HeaderValue,
     header::{
-        CONNECTION, COOKIE, EXPECT, FORWARDED, HeaderName, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION,
-        SET_COOKIE, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
+        CONNECTION, COOKIE, EXPECT, FORWARDED, HOST, HeaderName, PROXY_AUTHENTICATE,
+        PROXY_AUTHORIZATION, SET_COOKIE, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
     },
 };
 
-/// Headers of a single connection or of a proxy, and cookies.
-const NEVER: [HeaderName; 11] = [
+/// The address that the agent sees in place of loopback: the dummy address of RFC 7600.
+pub(super) const NOT_LOOPBACK: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
+
+/// Headers of a single connection or of a proxy.
+const NEVER: [HeaderName; 9] = [
     CONNECTION,
-    COOKIE,
     EXPECT,
     FORWARDED,
     PROXY_AUTHENTICATE,
     PROXY_AUTHORIZATION,
-    SET_COOKIE,
     TE,
     TRAILER,
     TRANSFER_ENCODING,
@@ -27,8 +30,88 @@ const NEVER: [HeaderName; 11] = [
 /// OpenClaw refuses requests with headers of proxies, because anybody can write such headers.
 const OF_PROXIES: [&str; 4] = ["x-forwarded-", "x-real-ip", "tailscale-", "keep-alive"];
 
-/// Removes the headers that must not pass. All others stay as they are.
+/// Beginnings of the page's cookies. A browser still has them if a host name was once the page's,
+/// or if `fleet-cluster web` listens at another port of the name.
+const OF_PAGE: [&[u8]; 2] = [b"__Host-fleet=", b"__Host-fleet-login="];
+
+pub(super) fn address_value(address: IpAddr) -> HeaderValue {
+    HeaderValue::try_from(address.to_string()).expect("an address is ASCII")
+}
+
+/// Tells the agent who has called. No caller looks local, because gateways trust such callers.
+pub(super) fn add_sender(headers: &mut HeaderMap, machine: IpAddr) {
+    let is_local: bool = machine.is_loopback() || machine.is_unspecified();
+    let address: IpAddr = if is_local { NOT_LOOPBACK.into() } else { machine };
+    headers.insert("x-forwarded-for", address_value(address));
+    headers.insert("x-forwarded-proto", HeaderValue::from_static("https"));
+}
+
+/// Adds the headers with which both sides agree on a WebSocket.
+pub(super) fn add_upgrade(headers: &mut HeaderMap) {
+    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+}
+
+fn is_of_page(cookie: &[u8]) -> bool {
+    OF_PAGE.iter().any(|it| cookie.trim_ascii_start().starts_with(it))
+}
+
+/// Replaces each value of a header. A value for which `change` returns none goes.
+fn rewrite(headers: &mut HeaderMap, name: &HeaderName, change: fn(&[u8]) -> Option<Vec<u8>>) {
+    let values = headers.get_all(name).iter().filter_map(|it| change(it.as_bytes()));
+    let values: Vec<HeaderValue> = values.filter_map(|it| it.try_into().ok()).collect();
+    headers.remove(name);
+    for value in values {
+        headers.append(name, value);
+    }
+}
+
+/// Prepares the headers of a request from `machine` for the agent with the host name `name`.
+pub(super) fn for_host_name(headers: &mut HeaderMap, name: &str, machine: IpAddr, is_socket: bool) {
+    let stated: &str = headers.get(HOST).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let port: Option<u16> = stated.split_once(':').and_then(|(_, port)| port.parse().ok());
+    let host: String = port.map_or(name.into(), |port| format!("{name}:{port}"));
+    let host: HeaderValue = host.try_into().expect("a host name is ASCII");
+    remove_hops(headers);
+    // Only nodes write `Fleet-Guest` and its like. Many servers read `_` as `-`.
+    let is_forged = |name: &&HeaderName| {
+        let name: String = name.as_str().replace('_', "-");
+        OF_PROXIES.iter().chain(&["fleet-"]).any(|it| name.starts_with(it))
+    };
+    for forged in Vec::from_iter(headers.keys().filter(is_forged).cloned()) {
+        headers.remove(forged);
+    }
+    rewrite(headers, &COOKIE, |line| {
+        let own = line.split(|byte| *byte == b';').filter(|it| !is_of_page(it));
+        let own: Vec<u8> = Vec::from_iter(own).join(&b';');
+        (!own.is_empty()).then(|| own.trim_ascii_start().into())
+    });
+    headers.insert(HOST, host.clone());
+    headers.insert("x-forwarded-host", host);
+    add_sender(headers, machine);
+    if is_socket {
+        add_upgrade(headers);
+    }
+}
+
+/// Prepares the headers of an agent's answer at its host name.
+pub(super) fn from_host_name(headers: &mut HeaderMap, is_socket: bool) {
+    remove_hops(headers);
+    rewrite(headers, &SET_COOKIE, |line| (!is_of_page(line)).then(|| line.into()));
+    if is_socket {
+        add_upgrade(headers);
+    }
+}
+
+/// Removes the headers that must not pass with a webhook. All others stay as they are.
 pub(super) fn clean(headers: &mut HeaderMap) {
+    remove_hops(headers);
+    headers.remove(COOKIE);
+    headers.remove(SET_COOKIE);
+}
+
+/// Removes the headers of a single connection, and those of proxies.
+fn remove_hops(headers: &mut HeaderMap) {
     // The sender of a message can name further headers that concern only its connection.
     let named: Vec<HeaderName> = headers
         .get_all(CONNECTION)

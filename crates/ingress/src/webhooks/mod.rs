@@ -10,12 +10,14 @@
 //!
 //! The same listener also serves the routes that `http_api/public.rs` opens. At the cluster's
 //! domain (`domain.rs`) it serves the page, too, and `origin.rs` keeps agents apart from the page.
+//! At the host name of an agent, only that agent answers (`host_names.rs`).
 //!
 //! Read `entry.rs` first: it answers a request. `headers.rs` removes headers that must not pass.
 //! `certificate.rs` reads the certificate, and reads it again after each renewal. `tls.rs`
 //! chooses the certificate of a connection. `stored.rs` answers for stored paths, and
 //! `exchange.rs` sends one request to the agent that `path.rs` has found. `sender.rs` finds the
-//! address that a stored request counts against. `sockets.rs` passes WebSockets on.
+//! address that a stored request counts against. `sockets.rs` passes WebSockets on, and
+//! `waiting.rs` limits the requests that wait.
 //!
 //! This folder may import `backend` and `http_api`.
 
@@ -24,12 +26,14 @@ mod domain;
 mod entry;
 mod exchange;
 mod headers;
+mod host_names;
 mod origin;
 mod path;
 mod sender;
 mod sockets;
 mod stored;
 mod tls;
+mod waiting;
 
 use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -66,8 +70,8 @@ pub use self::{
 };
 use crate::{backend::Backend, http_api::PublicApi};
 
-/// Most connections of callers.
-const CONNECTIONS_MAX: usize = 2_048;
+/// Most connections of callers. The pools of `waiting.rs` and of the API's senders fit into them.
+const CONNECTIONS_MAX: usize = 2_560;
 /// Longest time for a caller to open a connection, and then to send the headers of a request.
 const OPENING_MAX: Duration = Duration::from_secs(10);
 /// Longest time for which a caller may take nothing of an answer.

@@ -14,16 +14,17 @@
 //! - The caller sees no other answer of the agent, because the same path may serve a private page.
 
 use std::{
-    net::{IpAddr, Ipv4Addr},
+    net::IpAddr,
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
 use fleet_proto::resource::SOCKET_PREFIX;
 use fleet_types::{AgentId, share};
+use futures::future::try_join;
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri,
-    header::{CONNECTION, HOST, HeaderName, SEC_WEBSOCKET_KEY, UPGRADE},
+    header::{HOST, SEC_WEBSOCKET_KEY, UPGRADE},
     uri::Authority,
 };
 use hyper::{
@@ -42,6 +43,7 @@ use tonic::{Code, Status};
 
 use super::{
     exchange::{Body, away, nothing_here, said, whole},
+    headers::{NOT_LOOPBACK, add_sender, add_upgrade, address_value},
     path::addressee,
 };
 use crate::backend::Connection;
@@ -50,7 +52,7 @@ use crate::backend::Connection;
 const SOCKETS_MAX: usize = 2_048;
 /// Most WebSockets of one machine at this entry.
 const MACHINE_SOCKETS_MAX: usize = 128;
-/// Most WebSockets of one machine to one agent at this entry, which is a quarter of the agent's.
+/// Most WebSockets of one machine to one agent at this entry.
 const PAIR_SOCKETS_MAX: usize = 16;
 /// Longest time in which the agent must answer the handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
@@ -58,8 +60,6 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 /// Longest time for telling a caller that its connection ends.
 const CLOSING_MAX: Duration = Duration::from_secs(5);
-/// The address that the agent sees in place of loopback: the dummy address of RFC 7600.
-const NOT_LOOPBACK: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
 
 /// A caller's machine, and the agent that it calls.
 type Pair = (IpAddr, AgentId);
@@ -94,33 +94,32 @@ fn handshake_headers(sent: &HeaderMap, further: &[&str]) -> HeaderMap {
     for (name, value) in sent.iter().filter(|(name, _)| passes(name.as_str())) {
         headers.append(name, value.clone());
     }
-    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    add_upgrade(&mut headers);
     headers
 }
 
 /// Returns the headers that an agent gets from a caller at `machine`.
 fn for_agent(sent: &HeaderMap, machine: IpAddr) -> HeaderMap {
-    let value = |it: IpAddr| HeaderValue::try_from(it.to_string()).expect("an address is ASCII");
-    let is_local: bool = machine.is_loopback() || machine.is_unspecified();
-    let address: IpAddr = if is_local { NOT_LOOPBACK.into() } else { machine };
     let host: Option<HeaderValue> = sent.get(HOST).filter(|it| is_public_name(it)).cloned();
     let mut headers: HeaderMap =
         handshake_headers(sent, &["authorization", "origin", "user-agent"]);
-    headers.insert(HOST, host.unwrap_or_else(|| value(NOT_LOOPBACK.into())));
-    headers.insert(HeaderName::from_static("x-forwarded-for"), value(address));
-    headers.insert(HeaderName::from_static("x-forwarded-proto"), HeaderValue::from_static("https"));
+    headers.insert(HOST, host.unwrap_or_else(|| address_value(NOT_LOOPBACK.into())));
+    add_sender(&mut headers, machine);
     headers
+}
+
+/// Returns whether a request asks for a WebSocket.
+pub(super) fn is_asked<B>(request: &Request<B>) -> bool {
+    let sent: &HeaderMap = request.headers();
+    request.method() == Method::GET
+        && sent.get(UPGRADE).is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"websocket"))
+        && sent.contains_key(SEC_WEBSOCKET_KEY)
 }
 
 impl Handshake {
     /// Returns none unless the request asks an agent for a WebSocket.
     pub(super) fn of<B>(request: &mut Request<B>, machine: IpAddr) -> Option<Self> {
-        let sent: &HeaderMap = request.headers();
-        let is_asked: bool = request.method() == Method::GET
-            && sent.get(UPGRADE)?.as_bytes().eq_ignore_ascii_case(b"websocket")
-            && sent.contains_key(SEC_WEBSOCKET_KEY);
-        if !is_asked {
+        if !is_asked(request) {
             return None;
         }
         let uri: &Uri = request.uri();
@@ -130,7 +129,7 @@ impl Handshake {
         let query: String = uri.query().map(|it| format!("?{it}")).unwrap_or_default();
         let target: Uri = format!("{path}{query}").parse().ok()?;
         let public_path: String = format!("{SOCKET_PREFIX}{path}");
-        let headers: HeaderMap = for_agent(sent, machine);
+        let headers: HeaderMap = for_agent(request.headers(), machine);
         Some(Self { id, public_path, machine, target, headers, upgrade: upgrade::on(request) })
     }
 
@@ -163,13 +162,28 @@ async fn carry(caller: impl AsyncRead + AsyncWrite, agent: impl AsyncRead + Asyn
     let _ = timeout(CLOSING_MAX, to_caller.shutdown()).await;
 }
 
+/// Joins both sides after the answer 101, and keeps the WebSocket counted until it ends.
+pub(super) fn join(counted: Arc<Pair>, caller: OnUpgrade, agent: OnUpgrade) {
+    fleet_runtime::spawn(async move {
+        let _held = counted;
+        let sides: hyper::Result<(Upgraded, Upgraded)> = try_join(caller, agent).await;
+        if let Ok((caller, agent)) = sides {
+            carry(TokioIo::new(caller), TokioIo::new(agent)).await;
+        }
+    });
+}
+
+pub(super) fn too_many(status: StatusCode) -> Response<Body> {
+    said(status, "too many WebSockets, try again later\n")
+}
+
 /// The WebSockets of this entry. They have limits of their own, so that webhooks keep their room.
 #[derive(Default)]
 pub(super) struct Sockets(Mutex<Vec<Weak<Pair>>>);
 
 impl Sockets {
     /// Counts a WebSocket until the result is dropped, or returns the status of its refusal.
-    fn count(&self, pair: Pair) -> Result<Arc<Pair>, StatusCode> {
+    pub(super) fn count(&self, pair: Pair) -> Result<Arc<Pair>, StatusCode> {
         let mut open = self.0.lock().expect("no holder panics");
         open.retain(|it| it.strong_count() > 0);
         let own = || open.iter().filter_map(Weak::upgrade).filter(|it| it.0 == pair.0);
@@ -200,7 +214,7 @@ impl Sockets {
         let id: &AgentId = &handshake.id;
         let counted: Arc<Pair> = match self.count((handshake.machine, id.clone())) {
             Ok(counted) => counted,
-            Err(status) => return Some(said(status, "too many WebSockets, try again later\n")),
+            Err(status) => return Some(too_many(status)),
         };
         let agent: Box<dyn Connection> = match opening.await {
             Ok(agent) => agent,
@@ -221,14 +235,7 @@ impl Sockets {
         }
         let mut response: Response<Body> = said(status, "");
         *response.headers_mut() = handshake_headers(answer.headers(), &[]);
-        let sides = futures::future::try_join(handshake.upgrade.clone(), upgrade::on(answer));
-        fleet_runtime::spawn(async move {
-            let _held = counted;
-            let sides: hyper::Result<(Upgraded, Upgraded)> = sides.await;
-            if let Ok((caller, agent)) = sides {
-                carry(TokioIo::new(caller), TokioIo::new(agent)).await;
-            }
-        });
+        join(counted, handshake.upgrade.clone(), upgrade::on(answer));
         Some(response)
     }
 }

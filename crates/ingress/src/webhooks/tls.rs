@@ -24,7 +24,7 @@ use crate::backend::Connection;
 /// The protocol with which an authority asks for the answer to its challenge.
 const ACME: &[u8] = b"acme-tls/1";
 
-/// Gives the domain's name the cluster's certificate, and other names the node's own.
+/// Gives the domain and host names the cluster's certificates, and other names the node's own.
 pub(super) struct ByName {
     pub(super) own: Arc<Certificate>,
     pub(super) entry: Arc<Entry>,
@@ -41,6 +41,8 @@ impl ResolvesServerCert for ByName {
         let domain = &self.entry.domain;
         if hello.server_name().is_some_and(|name| domain.may_be(name)) {
             domain.certificate().or_else(|| self.own.current())
+        } else if let Some(issued) = hello.server_name().and_then(|it| domain.certificate_of(it)) {
+            Some(issued)
         } else {
             self.own.current().or_else(|| domain.certificate())
         }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 
 use super::marks::{HIDDEN_TEXTS, address_after};
 use crate::{
@@ -20,6 +20,23 @@ fn without_comments(document: &mut Document, mut text: &str) -> String {
         text = after;
     }
     shown + text
+}
+
+/// Returns whether a line defines a link to nowhere, like `[//]: # (note)`. No viewer shows it.
+fn is_comment(line: &str) -> bool {
+    let address = line.strip_prefix('[').and_then(|it| it.split_once("]:"));
+    matches!(address.and_then(|it| it.1.split_whitespace().next()), Some("#" | "<>"))
+}
+
+/// Returns whether a line has a tag of HTML that hides its element.
+fn has_hiding_tag(line: &str) -> bool {
+    let tags = line.split('<').skip(1).filter_map(|it| Some(it.split_once('>')?.0.to_lowercase()));
+    tags.filter(|it| it.starts_with(char::is_alphabetic)).any(|tag| {
+        let style: String = tag.replace(' ', "");
+        let mut names = tag.split(['"', '\'']).step_by(2).flat_map(|it| it.split([' ', '=']));
+        names.any(|it| it == "hidden")
+            || ["display:none", "visibility:hidden"].iter().any(|it| style.contains(it))
+    })
 }
 
 /// Puts the address of each line `[label]: address` behind the links that name the label.
@@ -49,7 +66,7 @@ fn with_addresses(text: &str) -> String {
 
 fn row(index: usize, line: &str) -> Row {
     let line = line.trim().replace("\\|", "\0");
-    let cells = line.split('|').skip(usize::from(line.starts_with('|')));
+    let cells = line.split_terminator('|').skip(usize::from(line.starts_with('|')));
     let mut row = Row::of(format!("row {}", index + 1), cells.map(|it| it.replace('\0', "|")));
     for cell in &mut row.cells {
         cell.is_bold = index == 0 || cell.text.starts_with("**");
@@ -58,6 +75,15 @@ fn row(index: usize, line: &str) -> Row {
 }
 
 pub(super) fn add(document: &mut Document, text: &str) -> Result<()> {
+    let mut is_sample: bool = false;
+    let hides = |line: &str| {
+        is_sample ^= line.starts_with("```");
+        // A viewer shows the tags in a sample of code.
+        !is_sample && line.split('`').step_by(2).any(has_hiding_tag)
+    };
+    if let Some(index) = text.lines().position(hides) {
+        bail!("has HTML that hides text in line {}: remove that element", index + 1);
+    }
     let text = with_addresses(&without_comments(document, text));
     let is_rule = |line: &&str| {
         line.contains('|') && line.contains('-') && line.chars().all(|it| "|-: \t".contains(it))
@@ -72,7 +98,9 @@ pub(super) fn add(document: &mut Document, text: &str) -> Result<()> {
     while let Some(line) = lines.next() {
         let title = line.trim_start_matches('#');
         is_code ^= line.starts_with("```");
-        if line.contains('|') && lines.next_if(is_rule).is_some() {
+        if !is_code && is_comment(line) {
+            document.tally(HIDDEN_TEXTS, 1);
+        } else if line.contains('|') && lines.next_if(is_rule).is_some() {
             let below = std::iter::from_fn(|| lines.next_if(|it| it.contains('|')));
             let rows = [line].into_iter().chain(below).enumerate();
             add_rows(document, rows.map(|(index, line)| row(index, line)))?;

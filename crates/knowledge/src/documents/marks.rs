@@ -6,7 +6,7 @@ pub(crate) const SIZE_MIN: f64 = 2.0;
 /// Two colours look the same if red, green and blue each differ by less.
 const CONTRAST_MIN: u8 = 16;
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Color {
     Rgb([u8; 3]),
     /// An entry of a palette or a theme, with its tint in percent.
@@ -64,7 +64,16 @@ impl Look {
         let ground: Color = self.fill.unwrap_or(Color::WHITE);
         self.is_hidden || self.is_tiny || self.color.is_some_and(|it| it.is_like(ground))
     }
+
+    /// Returns whether a conditional format with this look strikes or hides a text in these colours.
+    pub(crate) fn spoils(self, (color, fill): Colors) -> bool {
+        let color: Option<Color> = self.color.or(color).or(self.fill.and(Some(Color::BLACK)));
+        self.is_struck || Self { color, fill: self.fill.or(fill), ..self }.is_unseen()
+    }
 }
+
+/// The colour of a text and that of its background.
+pub(crate) type Colors = (Option<Color>, Option<Color>);
 
 /// A text whose parts differ in their look.
 #[derive(Default)]
@@ -86,6 +95,11 @@ impl Runs {
 
     fn with_words(&self) -> impl Iterator<Item = Look> {
         self.0.iter().filter(|it| !it.1.trim().is_empty()).map(|it| it.0)
+    }
+
+    /// Returns the colours of the words that are seen.
+    pub(crate) fn colors(&self) -> impl Iterator<Item = Colors> {
+        self.with_words().filter(|it| !it.is_unseen()).map(|it| (it.color, it.fill))
     }
 
     pub(crate) fn is_bold(&self) -> bool {

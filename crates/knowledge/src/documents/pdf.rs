@@ -5,25 +5,29 @@ mod drawings;
 mod invisible;
 mod layout;
 mod ligatures;
+mod pictures;
 mod words;
 
 use std::{
-    io::Write,
+    io::{BufReader, Write},
     panic::{AssertUnwindSafe, catch_unwind},
-    process::{Child, Command, Stdio},
+    process::{Child, ChildStdout, Command, Stdio},
     thread,
 };
 
 use anyhow::{Context, Result, ensure};
 
 use self::{
+    invisible::Versions,
     layout::Line,
+    pictures::{EDGE_PIXELS, Picture, Pictures},
     words::{Area, Word},
 };
 use super::xml::walk;
 use crate::passages::Document;
 
 const NO_PDF: &str = "is no PDF, or is damaged: save it again";
+const TOO_MUCH: &str = "is too much for the reader of PDFs: save it again, or in parts";
 /// More words would not fit into the memory of the program.
 const WORDS_MAX: usize = 3_000_000;
 /// Fewer words tell nothing about the quality of a page.
@@ -34,6 +38,7 @@ const JUDGED_WORDS_MIN: usize = 10;
 struct Faults {
     unread: Vec<u32>,
     fragmented: Vec<u32>,
+    hidden: Vec<u32>,
 }
 
 impl Faults {
@@ -56,70 +61,98 @@ impl Faults {
     }
 }
 
-/// Starts Poppler as a child, which shares the user and the limits of this program.
-fn start_poppler() -> Result<Child> {
-    Command::new("pdftotext")
-        .args(["-bbox", "-cropbox", "-enc", "UTF-8", "-", "-"])
+/// Starts a program of Poppler as a child, which shares the user and the limits of this program.
+fn start(program: &str, arguments: &[&str]) -> Result<Child> {
+    Command::new(program)
+        .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
-        .context("needs pdftotext, which does not start: install poppler-utils on the node")
+        .with_context(|| {
+            format!("needs {program}, which does not start: install poppler-utils on the node")
+        })
 }
 
-/// Returns the lines of all pages.
-fn read_lines(mut poppler: Child, bytes: &[u8], faults: &mut Faults) -> Result<Vec<Line>> {
-    let (mut input, output) = poppler.stdin.take().zip(poppler.stdout.take()).context(NO_PDF)?;
+/// Lets Poppler list the words and draw the pages, and returns the lines of all pages.
+fn run_poppler(bytes: &[u8], versions: &Versions, faults: &mut Faults) -> Result<Vec<Line>> {
+    let cleaned: &[u8] = versions.cleaned.as_deref().unwrap_or(bytes);
+    let draw = || start("pdftoppm", &["-cropbox", "-scale-to", &EDGE_PIXELS.to_string(), "-"]);
+    let list: Child = start("pdftotext", &["-bbox", "-cropbox", "-enc", "UTF-8", "-", "-"])?;
+    let mut children: [Child; 3] = [list, draw()?, draw()?];
+    let lines: Result<Vec<Line>> = thread::scope(|scope| {
+        for (child, bytes) in children.iter_mut().zip([cleaned, bytes, &versions.bare]) {
+            let mut input = child.stdin.take().expect("the input is a pipe");
+            scope.spawn(move || input.write_all(bytes));
+        }
+        let outputs = children.each_mut().map(|it| it.stdout.take().expect("the output is a pipe"));
+        read_lines(outputs, cleaned, &versions.with_images, faults)
+    });
+    let [listed, _, _] = children.map(|mut it| it.wait());
+    let lines: Vec<Line> = lines?;
+    let status = listed?;
+    ensure!(status.code().is_some(), TOO_MUCH);
+    ensure!(status.success(), NO_PDF);
+    Ok(lines)
+}
+
+fn read_lines(
+    [output, whole, bare]: [ChildStdout; 3],
+    bytes: &[u8],
+    with_images: &[u32],
+    faults: &mut Faults,
+) -> Result<Vec<Line>> {
+    let mut drawn: [BufReader<ChildStdout>; 2] = [whole, bare].map(BufReader::new);
+    let mut page_edge: f32 = 0.0;
     let pdf = catch_unwind(|| pdf_extract::Document::load_mem(bytes).ok()).ok().flatten();
     let pages = pdf.as_ref().map(|it| it.get_pages()).unwrap_or_default();
     let mut lines = Vec::new();
     let mut words = Vec::new();
     let mut page = 0;
     let mut count = 0;
-    let walked = thread::scope(|scope| {
-        scope.spawn(move || input.write_all(bytes));
-        walk(output, &["word", "head"], |it| {
-            let edge = |name| it.number(name).filter(|it: &f32| it.is_finite()).unwrap_or(0.0);
-            if it.name == "word" {
-                let area = Area {
-                    left: edge("xMin"),
-                    right: edge("xMax"),
-                    top: edge("yMin"),
-                    bottom: edge("yMax"),
-                };
-                words.push(Word::new(area, it.own_text()));
-                count += 1;
-                ensure!(count <= WORDS_MAX, "has more than {WORDS_MAX} words: divide it");
-            } else if it.name == "/page" {
-                page += 1;
-                let mut words = std::mem::take(&mut words);
-                if faults.check(page, words.iter().map(|it| it.text.as_str())) {
-                    if let Some((pdf, id)) = pdf.as_ref().zip(pages.get(&page)) {
-                        // A panic of the library costs only the marks of this page.
-                        let apply = || drawings::apply(pdf, page, *id, &mut words);
-                        let _ = catch_unwind(AssertUnwindSafe(apply));
-                    }
-                    lines.extend(words::lines(page, words));
-                }
+    walk(output, &["word", "head"], |it| {
+        let edge = |name| it.number(name).filter(|it: &f32| it.is_finite()).unwrap_or(0.0);
+        if it.name == "word" {
+            let area = Area {
+                left: edge("xMin"),
+                right: edge("xMax"),
+                top: edge("yMin"),
+                bottom: edge("yMax"),
+            };
+            words.push(Word::new(area, it.own_text()));
+            count += 1;
+            ensure!(count <= WORDS_MAX, "has more than {WORDS_MAX} words: divide it");
+        } else if it.name == "page" {
+            page_edge = edge("width").max(edge("height"));
+        } else if it.name == "/page" {
+            page += 1;
+            let mut words = std::mem::take(&mut words);
+            let [whole, bare] = drawn.each_mut().map(Picture::read);
+            let (whole, bare): (Picture, Picture) = whole.zip(bare).context(TOO_MUCH)?;
+            let pictures = Pictures { whole, bare, edge: page_edge };
+            if pictures.remove_unseen(&mut words, with_images.contains(&page)) {
+                faults.hidden.push(page);
             }
-            Ok(())
-        })
-    });
-    let status = poppler.wait()?;
-    walked?;
-    ensure!(
-        status.code().is_some(),
-        "is too much for the reader of PDFs: save it again, or in parts"
-    );
-    ensure!(status.success(), NO_PDF);
+            if faults.check(page, words.iter().map(|it| it.text.as_str())) {
+                if let Some((pdf, id)) = pdf.as_ref().zip(pages.get(&page)) {
+                    // A panic of the library costs only the marks of this page.
+                    let apply = || drawings::apply(pdf, page, *id, &mut words);
+                    let _ = catch_unwind(AssertUnwindSafe(apply));
+                }
+                lines.extend(words::lines(page, words));
+            }
+        }
+        Ok(())
+    })?;
     Ok(lines)
 }
 
 pub(super) fn add(document: &mut Document, bytes: &[u8]) -> Result<()> {
-    let cleaned = invisible::remove(bytes)?;
-    let (bytes, hidden) = cleaned.as_ref().map_or((bytes, &[][..]), |it| (&it.0[..], &it.1[..]));
-    let mut faults = Faults::default();
-    layout::add(document, read_lines(start_poppler()?, bytes, &mut faults)?)?;
+    let versions: Versions = invisible::prepare(bytes)?;
+    let mut faults = Faults { hidden: versions.with_unseen.clone(), ..Faults::default() };
+    layout::add(document, run_poppler(bytes, &versions, &mut faults)?)?;
+    faults.hidden.sort_unstable();
+    faults.hidden.dedup();
     ensure!(
         !document.passages.is_empty(),
         "has no text, as in a scan or a photo: run text recognition (OCR), or add the original"
@@ -127,7 +160,7 @@ pub(super) fn add(document: &mut Document, bytes: &[u8]) -> Result<()> {
     for (fault, pages) in [
         ("pages without readable text", &faults.unread[..]),
         ("pages whose text is mostly fragments", &faults.fragmented),
-        ("pages with invisible text that is left out", hidden),
+        ("pages with invisible text that is left out", &faults.hidden),
     ] {
         if let Some(first) = pages.first() {
             document.warn(&format!("{fault}: {}, the first is page {first}", pages.len()));

@@ -2,7 +2,7 @@
 //!
 //! A wrong heading falsifies each row, and a missing one does not. So headings need evidence.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use super::{Cell, Row, TITLE_ROWS_MAX, Table};
 
@@ -50,7 +50,25 @@ fn is_value_in_words(text: &str) -> bool {
 }
 
 pub(super) fn has_twins(row: &Row) -> bool {
-    HashSet::<_>::from_iter(row.cells.iter().map(|it| &it.text)).len() < row.cells.len()
+    first_twin(row).is_some()
+}
+
+fn first_twin(row: &Row) -> Option<&Cell> {
+    let mut seen: HashMap<String, &Cell> = HashMap::new();
+    row.cells.iter().find_map(|it| seen.insert(it.text.to_lowercase(), it))
+}
+
+/// Returns whether the name of a group of columns does not begin at the group's first column, as
+/// in the print of a merged cell. `below` begins with the lower row of headings.
+pub(super) fn is_centred(upper: &Row, below: &[Row]) -> bool {
+    let lower: &[Cell] = &below[0].cells;
+    let inside = lower[0].columns.0..lower[lower.len() - 1].columns.0;
+    let is_between = |cell: &Cell| {
+        inside.contains(&cell.columns.0)
+            && below.iter().all(|it| it.in_line_with(cell).count() == 0)
+    };
+    upper.cells.iter().any(is_between)
+        || first_twin(&below[0]).is_some_and(|it| upper.in_line_with(it).count() == 0)
 }
 
 /// Returns whether an empty column has at least two headings on each side.
@@ -98,6 +116,7 @@ pub(super) fn joined(upper: &Row, lower: &Row, depth: usize) -> Option<Row> {
         let text = group.map_or(own.text.clone(), |it| format!("{:.80} {}", it.text, own.text));
         both.cells.push(Cell { text, ..*own });
     }
+    both.width = upper.width.max(lower.width);
     both.cells.sort_by_key(|it| it.columns);
     Some(both)
 }

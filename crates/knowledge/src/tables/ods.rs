@@ -1,11 +1,11 @@
 //! Reads ODS, which stores beside each value the text that its cell shows.
 
-use std::{collections::HashMap, mem::take};
+use std::{cmp::Ordering, collections::HashMap, mem::take};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use super::{
-    sheet::{CONDITIONS, HEIGHT_MIN, Position, Sheet, WIDTH_MIN},
+    sheet::{CONDITIONS, DRAWINGS, HEIGHT_MIN, Position, Sheet, WIDTH_MIN, area},
     workbook::{HIDDEN_SHEETS, NO_WORKBOOK},
 };
 use crate::{
@@ -22,6 +22,20 @@ const PARENTS_MAX: usize = 10;
 const COLUMNS_MAX: u32 = 16_384;
 /// Width of a letter in the usual font, in points.
 const LETTER_POINTS: f64 = 5.25;
+/// The drawings that can cover cells.
+const COVERS: [&str; 8] =
+    ["frame", "custom-shape", "rect", "ellipse", "circle", "polygon", "path", "g"];
+/// The formats of cells and of their values.
+const STYLES: [&str; 8] = [
+    "style",
+    "number-style",
+    "currency-style",
+    "percentage-style",
+    "date-style",
+    "time-style",
+    "boolean-style",
+    "text-style",
+];
 
 #[derive(Default)]
 struct Reader {
@@ -46,11 +60,30 @@ fn points(length: &str) -> Option<f64> {
         .find_map(|(unit, factor)| Some(length.strip_suffix(unit)?.parse::<f64>().ok()? * factor))
 }
 
+fn has_cover(element: &Element) -> bool {
+    element.children.iter().any(|it| COVERS.contains(&&*it.name) || it.name == "a" && has_cover(it))
+}
+
+/// Returns whether a condition of a number format, such as `value()>=0`, holds.
+fn holds(condition: &str, value: f64) -> Option<bool> {
+    let test: &str = condition.strip_prefix("value()")?;
+    let (signs, limit) = test.split_at(test.find(|it| !"<>=!".contains(it))?);
+    let sign: char = match value.partial_cmp(&limit.trim().parse().ok()?)? {
+        Ordering::Less => '<',
+        Ordering::Equal => '=',
+        Ordering::Greater => '>',
+    };
+    Some(signs.replace("!=", "<>").contains(sign))
+}
+
 impl Reader {
-    fn property(&self, style: Option<&str>, attribute: &str) -> Option<&str> {
+    fn chain(&self, style: Option<&str>) -> impl Iterator<Item = &Element> + use<'_> {
         let parent = |it: &&Element| self.styles.get(it.get("parent-style-name")?);
-        let chain = std::iter::successors(self.styles.get(style?), parent).take(PARENTS_MAX);
-        chain.flat_map(|it| &it.children).find_map(|it| it.get(attribute))
+        std::iter::successors(style.and_then(|it| self.styles.get(it)), parent).take(PARENTS_MAX)
+    }
+
+    fn property(&self, style: Option<&str>, attribute: &str) -> Option<&str> {
+        self.chain(style).flat_map(|it| &it.children).find_map(|it| it.get(attribute))
     }
 
     /// Returns whether a row or a column is hidden, or has fewer points than `least`.
@@ -61,11 +94,31 @@ impl Reader {
             || is_fixed && self.property(style, size).and_then(points).is_some_and(|it| it < least)
     }
 
-    /// Returns whether a conditional format strikes values out, or gives them another format.
-    fn changes_values(&self, condition: &Element) -> bool {
-        let style: Option<&str> = condition.get("apply-style-name");
-        self.look(style, Look::default()).is_struck
-            || style.and_then(|it| self.styles.get(it)?.get("data-style-name")).is_some()
+    /// Returns the look of a conditional format. Another format of numbers counts as hiding them.
+    fn conditional_look(&self, condition: &Element) -> Look {
+        let name: Option<&str> = condition.get("apply-style-name");
+        let displayed = || self.styles.values().find(|it| it.get("display-name") == name);
+        let style: Option<&Element> = name.and_then(|it| self.styles.get(it).or_else(displayed));
+        let look: Look = self.look(style.and_then(|it| it.get("name")), Look::default());
+        Look { is_hidden: style.is_some_and(|it| it.get("data-style-name").is_some()), ..look }
+    }
+
+    /// Returns the colour that the number format of a style gives a value.
+    fn color_of_format(&self, style: Option<&str>, value: Option<f64>) -> Option<Color> {
+        let format: &str = self.chain(style).find_map(|it| it.get("data-style-name"))?;
+        let fits = |it: &&Element| {
+            it.get("condition").zip(value).and_then(|it| holds(it.0, it.1)) == Some(true)
+        };
+        let section = self.styles.get(format)?.all("map").find(fits);
+        Color::parse(
+            self.property(section.map_or(Some(format), |it| it.get("apply-style-name")), "color")?,
+        )
+    }
+
+    fn style_of<'a>(&'a self, cell: &'a Element, column: u32) -> Option<&'a str> {
+        let before = self.column_styles.partition_point(|it| it.0 <= column);
+        let of_column = self.column_styles[..before].last().and_then(|it| it.1.as_deref());
+        cell.get("style-name").or(of_column)
     }
 
     fn look(&self, style: Option<&str>, outer: Look) -> Look {
@@ -99,11 +152,9 @@ impl Reader {
         runs.push_address(element.get("href").unwrap_or_default());
     }
 
-    fn shown(&self, cell: &Element, column: u32, document: &mut Document) -> Runs {
-        let before = self.column_styles.partition_point(|it| it.0 <= column);
-        let of_column = self.column_styles[..before].last().and_then(|it| it.1.as_deref());
-        let style = cell.get("style-name").or(of_column);
+    fn shown(&self, cell: &Element, style: Option<&str>, document: &mut Document) -> Runs {
         let mut look = self.look(style, Look::default());
+        look.color = self.color_of_format(style, cell.number("value")).or(look.color);
         look.is_hidden |= self.property(style, "cell-protect") == Some("hidden-and-protected");
         let mut runs = Runs::default();
         for paragraph in cell.all("p") {
@@ -148,7 +199,13 @@ impl Reader {
                     .merges
                     .push(((first, start), (first.saturating_add(below), start + beside)));
             }
-            let runs = self.shown(cell, start, document);
+            ensure!(!has_cover(cell), DRAWINGS);
+            let style: Option<&str> = self.style_of(cell, start);
+            let runs = self.shown(cell, style, document);
+            for condition in self.chain(style).flat_map(|it| it.all("map")) {
+                let look: Look = self.conditional_look(condition);
+                ensure!(!runs.colors().any(|it| look.spoils(it)), CONDITIONS);
+            }
             // Empty cells are repeated up to the end of the sheet.
             if runs.marked().trim().is_empty() {
                 self.sheet.push((first, start), &runs)?;
@@ -163,10 +220,7 @@ impl Reader {
 
     fn read(&mut self, element: Element, document: &mut Document) -> Result<()> {
         match element.name.as_str() {
-            "style" => {
-                if element.all("map").any(|it| self.changes_values(it)) {
-                    document.warn(CONDITIONS);
-                }
+            name if STYLES.contains(&name) => {
                 self.styles.extend(element.get("name").map(String::from).map(|it| (it, element)))
             }
             "table" if self.property(element.get("style-name"), "display") == Some("false") => {
@@ -183,6 +237,18 @@ impl Reader {
                     .push((first, element.get("default-cell-style-name").map(String::from)));
             }
             "table-row" if self.name.is_some() => self.read_row(&element, document)?,
+            "shapes" if self.name.is_some() => ensure!(!has_cover(&element), DRAWINGS),
+            // LibreOffice writes only some conditions into the styles of cells, too.
+            "conditional-format" => {
+                let names: &str = element.get("target-range-address").unwrap_or_default();
+                for rule in element.children.iter().filter(|it| !it.name.is_empty()) {
+                    let look: Look = self.conditional_look(rule);
+                    // The name of a sheet may have spaces, and then the rule may hold anywhere.
+                    names
+                        .split(' ')
+                        .try_for_each(|it| self.sheet.check_condition(area(it), look))?;
+                }
+            }
             "/table" if let Some(name) = self.name.take() => {
                 take(&mut self.sheet).add_to(document, &name)?;
                 *self = Self { styles: take(&mut self.styles), ..Self::default() };
@@ -196,9 +262,10 @@ impl Reader {
 pub(super) fn add(document: &mut Document, archive: &mut Archive<'_>) -> Result<()> {
     let mut reader = Reader::default();
     if let Some(source) = part(archive, "styles.xml") {
-        walk(source, &["style", "master-styles"], |it| reader.read(it, document))
+        walk(source, &[&STYLES[..], &["master-styles"]].concat(), |it| reader.read(it, document))
             .context(NO_WORKBOOK)?;
     }
-    let whole = ["style", "table-row", "shapes", "tracked-changes", "dde-links"];
+    let whole = ["table-row", "shapes", "conditional-format", "tracked-changes", "dde-links"];
+    let whole: Vec<&str> = [&STYLES[..], &whole].concat();
     walk(part(archive, CONTENT).context(NO_WORKBOOK)?, &whole, |it| reader.read(it, document))
 }

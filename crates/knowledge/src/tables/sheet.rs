@@ -1,12 +1,12 @@
 //! Holds the cells of a sheet that have a text, and makes the rows that the owner sees.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::{Result, ensure};
 
 use super::{Cell, Row, add_rows};
 use crate::{
-    documents::marks::{HIDDEN_TEXTS, Runs, address_after},
+    documents::marks::{Colors, HIDDEN_TEXTS, Look, Runs, address_after},
     passages::{Document, TEXT_BYTES_MAX, one_line},
 };
 
@@ -15,11 +15,35 @@ const CELLS_MAX: usize = 5_000_000;
 /// Nobody sees a column below this width, in letters, or a row below this height, in points.
 pub(super) const WIDTH_MIN: f64 = 0.5;
 pub(super) const HEIGHT_MIN: f64 = 2.0;
-pub(super) const CONDITIONS: &str =
-    "conditional formats do not apply, so check the cells that they change";
+/// No reader computes formulas, so none knows whether a condition holds.
+pub(super) const CONDITIONS: &str = "has a conditional format that can hide, strike or reformat \
+    values: remove that format, or save the file as PDF";
+pub(super) const DRAWINGS: &str =
+    "has pictures, shapes or charts, which may cover cells: save it as XLSX, or remove them";
 
 /// A row and a column, counted from 0.
 pub(super) type Position = (u32, u32);
+/// The first and the last position of some cells.
+pub(super) type Area = (Position, Position);
+
+/// Parses a name such as `B7`, whose column has at most three letters.
+pub(super) fn position(name: &str) -> Option<Position> {
+    let (letters, row) =
+        name.split_at(name.find(|it: char| it.is_ascii_digit()).filter(|at| *at <= 3)?);
+    let column = letters.chars().try_fold(0, |sum, it| Some(26 * sum + it.to_digit(36)? - 9))?;
+    Some((row.parse::<u32>().ok()?.checked_sub(1)?, column.checked_sub(1)?))
+}
+
+/// Parses a name such as `B7:C9` or `List.B7:List.C9`.
+pub(super) fn area(name: &str) -> Option<Area> {
+    let (first, last) = name.split_once(':').unwrap_or((name, name));
+    let cell = |name: &str| position(&name.rsplit('.').next()?.replace('$', ""));
+    cell(first).zip(cell(last))
+}
+
+fn overlap((first, last): Area, other: Area) -> bool {
+    first.0 <= other.1.0 && other.0.0 <= last.0 && first.1 <= other.1.1 && other.0.1 <= last.1
+}
 
 /// Ranges of rows or of columns, as their last by their first.
 #[derive(Default)]
@@ -47,6 +71,8 @@ pub(super) struct Sheet {
     pub(super) hidden_rows: Hidden,
     pub(super) hidden_columns: Hidden,
     hidden_texts: usize,
+    /// The smallest area around the texts in each pair of colours.
+    colors: HashMap<Colors, Area>,
 }
 
 impl Sheet {
@@ -59,10 +85,29 @@ impl Sheet {
             "has a sheet with more than {CELLS_MAX} values or {} MiB of text: divide it",
             TEXT_BYTES_MAX >> 20
         );
+        for colors in runs.colors() {
+            let (first, last) = self.colors.entry(colors).or_insert((position, position));
+            *first = (first.0.min(position.0), first.1.min(position.1));
+            *last = (last.0.max(position.0), last.1.max(position.1));
+        }
         if !text.is_empty() {
             self.values.push(Value { position, text: text.into(), is_bold: runs.is_bold() });
         }
         Ok(())
+    }
+
+    /// Refuses a conditional format that can spoil a text. Without an area, it may hold anywhere.
+    pub(super) fn check_condition(&self, area: Option<Area>, look: Look) -> Result<()> {
+        let mut reached = self.colors.iter().filter(|it| area.is_none_or(|at| overlap(at, *it.1)));
+        ensure!(!reached.any(|(colors, _)| look.spoils(*colors)), CONDITIONS);
+        Ok(())
+    }
+
+    /// Removes the values under a picture or a shape.
+    pub(super) fn cover(&mut self, area: Area) {
+        let before: usize = self.values.len();
+        self.values.retain(|it| !overlap(area, (it.position, it.position)));
+        self.hidden_texts += before - self.values.len();
     }
 
     /// Returns a value as a cell that ends in a column, unless all of its columns are hidden.
@@ -113,7 +158,8 @@ impl Sheet {
                 }
             }
             cells.sort_by_key(|it| it.columns);
-            Some(Row { place: format!("row {}", u64::from(row) + 1), cells, follows_gap })
+            let place: String = format!("row {}", u64::from(row) + 1);
+            Some(Row { place, cells, follows_gap, width: None })
         });
         document.set_heading(0, name);
         add_rows(document, rows)?;

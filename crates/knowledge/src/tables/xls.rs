@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{
     formats::{RichText, Styles},
-    sheet::{HEIGHT_MIN, Position, Sheet, WIDTH_MIN},
+    sheet::{Area, DRAWINGS, HEIGHT_MIN, Position, Sheet, WIDTH_MIN},
     workbook::{HIDDEN_SHEETS, NO_WORKBOOK},
 };
 use crate::{
@@ -24,6 +24,7 @@ const FILE_PASS: u16 = 0x2f;
 const FONT: u16 = 0x31;
 const CONTINUE: u16 = 0x3c;
 const WRITE_ACCESS: u16 = 0x5c;
+const OBJ: u16 = 0x5d;
 const COL_INFO: u16 = 0x7d;
 const BOUND_SHEET: u16 = 0x85;
 const MUL_RK: u16 = 0xbd;
@@ -31,6 +32,8 @@ const XF: u16 = 0xe0;
 const MERGE_CELLS: u16 = 0xe5;
 const SST: u16 = 0xfc;
 const LABEL_SST: u16 = 0xfd;
+const COND_FMT: u16 = 0x1b0;
+const CF: u16 = 0x1b1;
 const HLINK: u16 = 0x1b8;
 const NUMBER: u16 = 0x203;
 const LABEL: u16 = 0x204;
@@ -40,6 +43,8 @@ const ROW: u16 = 0x208;
 const RK: u16 = 0x27e;
 const FORMAT: u16 = 0x41e;
 const BOF: u16 = 0x809;
+/// The kinds of objects that cover cells: rectangle, oval, chart, text box, picture, polygon, shape.
+const COVERS: [u32; 7] = [2, 3, 5, 6, 8, 9, 0x1e];
 /// The class id that precedes the address of a link.
 const URL_MONIKER: [u8; 16] = 0x0ba9_4b00_aa00_828c_11ce_baf9_79ea_c9e0_u128.to_le_bytes();
 
@@ -114,6 +119,26 @@ impl Record<'_> {
         let whole = f64::from(bits.cast_signed() >> 2);
         let value = if bits & 2 == 0 { f64::from_bits(u64::from(bits & !3) << 32) } else { whole };
         Some(if bits & 1 == 0 { value } else { value / 100.0 })
+    }
+
+    /// Reads the look of a conditional format. Another format of numbers counts as hiding them.
+    fn conditional_look(&mut self) -> Option<Look> {
+        let [_, _, _, _, parts, _] = self.words()?;
+        let has = |bit: u32| parts & (1 << (bit - 16)) != 0;
+        let mut look = Look { is_hidden: has(25), ..Look::default() };
+        if has(26) && !look.is_hidden {
+            let font: [u8; 118] = self.bytes()?;
+            look.is_struck = font[68] & !font[88] & 0x80 != 0;
+            look.color = Color::of_palette(u32::from_le_bytes(*font[80..].first_chunk()?));
+        }
+        if has(29) && !has(18) && !look.is_hidden {
+            // The alignment and the borders lie before the background.
+            for _ in [27, 28].into_iter().filter(|bit| has(*bit)) {
+                self.bytes::<8>()?;
+            }
+            look.fill = Color::of_palette((self.words::<2>()?[1] >> 7) & 0x7f);
+        }
+        Some(look)
     }
 
     fn link(&mut self) -> Option<(Position, String)> {
@@ -236,6 +261,7 @@ impl Workbook {
         let mut sheet = Sheet::default();
         // A chart lies inside its sheet, and has cells of its own.
         let mut depth = 0;
+        let mut conditional: Option<Area> = None;
         loop {
             match record.advance().context(DAMAGED)? {
                 BOF => depth += 1,
@@ -269,6 +295,15 @@ impl Workbook {
                         let [top, bottom, left, right] = record.words().context(DAMAGED)?;
                         sheet.merges.push(((top, left), (bottom, right)));
                     }
+                }
+                COND_FMT => {
+                    let [_, _, top, bottom, left, right] = record.words().context(DAMAGED)?;
+                    conditional = Some(((top, left), (bottom, right)));
+                }
+                CF => sheet
+                    .check_condition(conditional, record.conditional_look().context(DAMAGED)?)?,
+                OBJ if let Some([_, _, kind]) = record.words() => {
+                    ensure!(!COVERS.contains(&kind), DRAWINGS);
                 }
                 HLINK => sheet.links.extend(record.link()),
                 _ => {}

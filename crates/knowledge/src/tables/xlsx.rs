@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{
     formats::{RichText, Styles},
-    sheet::{CONDITIONS, HEIGHT_MIN, Position, Sheet, WIDTH_MIN},
+    sheet::{self, Area, HEIGHT_MIN, Position, Sheet, WIDTH_MIN, position},
     workbook::HIDDEN_SHEETS,
 };
 use crate::{
@@ -19,26 +19,47 @@ use crate::{
 
 /// Number for the first colour of a theme, which lies beyond those of the palette.
 const FIRST_OF_THEME: u16 = 100;
+/// The usual height of a row and width of a column, in the unit of drawings.
+const ROW_UNITS: u32 = 190_500;
+const COLUMN_UNITS: u32 = 609_600;
 
 #[derive(Default)]
 struct Workbook {
     styles: Styles,
     texts: Vec<RichText>,
     fills: Vec<Option<Color>>,
+    /// The looks that conditional formats give.
+    conditional: Vec<Look>,
 }
 
-/// Parses a name such as `B7`, whose column has at most three letters.
-fn position(name: &str) -> Option<Position> {
-    let (letters, row) =
-        name.split_at(name.find(|it: char| it.is_ascii_digit()).filter(|at| *at <= 3)?);
-    let column = letters.chars().try_fold(0, |sum, it| Some(26 * sum + it.to_digit(36)? - 9))?;
-    Some((row.parse::<u32>().ok()?.checked_sub(1)?, column.checked_sub(1)?))
+fn area(element: &Element) -> Option<Area> {
+    sheet::area(element.get("ref")?)
 }
 
-fn area(element: &Element) -> Option<(Position, Position)> {
-    let name = element.get("ref")?;
-    let (first, last) = name.split_once(':').unwrap_or((name, name));
-    position(first).zip(position(last))
+/// Returns the cells whose middle a drawing covers, as if all cells had the usual size.
+fn covered(anchor: &Element) -> Option<Area> {
+    let shape: Option<&Element> = anchor.child("sp").and_then(|it| it.child("spPr"));
+    if anchor.child("cxnSp").is_some() || shape.is_some_and(|it| it.child("noFill").is_some()) {
+        return None;
+    }
+    // Returns the first cell whose middle lies behind a corner.
+    let after = |corner: &Element, index, offset, units: u32, more: u32| {
+        let number = |name| corner.child(name)?.own_text().trim().parse::<u32>().ok();
+        let offset: u32 = number(offset).unwrap_or(0).min(units).saturating_add(more);
+        Some(number(index)?.saturating_add(offset.saturating_add(units / 2) / units))
+    };
+    let cell = |corner: &Element, (down, right): (u32, u32)| {
+        let row = after(corner, "row", "rowOff", ROW_UNITS, down);
+        row.zip(after(corner, "col", "colOff", COLUMN_UNITS, right))
+    };
+    let from: &Element = anchor.child("from")?;
+    let (row, column) = match anchor.child("to") {
+        Some(to) => cell(to, (0, 0))?,
+        None => {
+            cell(from, anchor.child("ext").and_then(|it| it.number("cy").zip(it.number("cx")))?)?
+        }
+    };
+    Some((cell(from, (0, 0))?, (row.checked_sub(1)?, column.checked_sub(1)?)))
 }
 
 /// Assumes the usual palette, and a theme whose first two colours are white and black.
@@ -60,7 +81,11 @@ fn fill_of(fill: &Element) -> Option<Color> {
     };
     match pattern.get("patternType")? {
         "none" => None,
-        "solid" => pattern.child("fgColor").and_then(color_of).or(Some(Color::Mixed)),
+        "solid" => match pattern.child("fgColor") {
+            Some(color) => color_of(color).or(Some(Color::Mixed)),
+            // Some programs leave the default out.
+            None => Some(Color::BLACK),
+        },
         _ => Some(Color::Mixed),
     }
 }
@@ -76,6 +101,16 @@ fn look(font: &Element) -> Look {
             .is_some_and(|it: f64| it < SIZE_MIN),
         color: font.child("color").and_then(color_of),
         ..Look::default()
+    }
+}
+
+/// Returns the look of a conditional format. Another format of numbers counts as hiding them.
+fn conditional_look(format: &Element) -> Look {
+    let fill = format.child("fill").and_then(|it| it.child("patternFill")?.child("bgColor"));
+    Look {
+        is_hidden: format.child("numFmt").is_some(),
+        fill: fill.and_then(color_of),
+        ..format.child("font").map(look).unwrap_or_default()
     }
 }
 
@@ -113,6 +148,7 @@ impl Workbook {
             ),
             "fonts" => self.styles.fonts.extend(element.all("font").map(look)),
             "fills" => self.fills.extend(element.all("fill").map(fill_of)),
+            "dxf" => self.conditional.push(conditional_look(element)),
             "cellXfs" => {
                 for style in element.all("xf") {
                     let fill: usize = style.number("fillId").unwrap_or(0);
@@ -154,6 +190,19 @@ impl Workbook {
         Ok(self.styles.text(style, &[(None, text.into())]))
     }
 
+    /// Checks the rules for some cells. Newer rules have their area and their look as children.
+    fn check_conditions(&self, sheet: &Sheet, rules: &Element) -> Result<()> {
+        let own: Option<String> = rules.child("sqref").map(Element::own_text);
+        let names: &str = rules.get("sqref").or(own.as_deref()).unwrap_or_default();
+        for rule in rules.all("cfRule") {
+            let shared = rule.number("dxfId").and_then(|it: usize| self.conditional.get(it));
+            if let Some(look) = rule.child("dxf").map(conditional_look).or(shared.copied()) {
+                names.split(' ').try_for_each(|it| sheet.check_condition(sheet::area(it), look))?;
+            }
+        }
+        Ok(())
+    }
+
     fn sheet(
         &mut self,
         archive: &mut Archive<'_>,
@@ -163,7 +212,7 @@ impl Workbook {
         let links = relations(archive, name)?;
         let mut sheet = Sheet::default();
         let mut next: Position = (0, 0);
-        walk(part(archive, name).context(DAMAGED)?, &["c"], |it| {
+        walk(part(archive, name).context(DAMAGED)?, &["c", "conditionalFormatting"], |it| {
             let is_hidden = |size, least| {
                 it.is_set("hidden") || it.number(size).is_some_and(|it: f64| it < least)
             };
@@ -188,6 +237,7 @@ impl Workbook {
                     runs.push_address(address_in(&formula).unwrap_or_default());
                     sheet.push(at, &runs)?;
                 }
+                "conditionalFormatting" => self.check_conditions(&sheet, &it)?,
                 "mergeCell" => sheet.merges.extend(area(&it)),
                 "hyperlink" => {
                     let target = it.get("id").and_then(|id| links.get(id)?.get("Target"));
@@ -199,6 +249,13 @@ impl Workbook {
             }
             Ok(())
         })?;
+        if let Some(drawing) = target_of_type(name, &links, "/drawing") {
+            let anchors = ["twoCellAnchor", "oneCellAnchor"];
+            walk(part(archive, &drawing).context(DAMAGED)?, &anchors, |it| {
+                covered(&it).into_iter().for_each(|area| sheet.cover(area));
+                Ok(())
+            })?;
+        }
         Ok(sheet)
     }
 }
@@ -207,6 +264,10 @@ impl Workbook {
 fn target(source: &str, relation: &Element) -> Option<String> {
     let folder = &source[..source.rfind('/').map_or(0, |at| at + 1)];
     let target = relation.get("Target")?;
+    if let Some(beside) = target.strip_prefix("../") {
+        let parent: &str = folder.trim_end_matches('/').rsplit_once('/').unwrap_or_default().0;
+        return Some(format!("{parent}/{beside}").trim_start_matches('/').into());
+    }
     let is_absolute = target.starts_with('/') || target.starts_with(folder);
     Some(format!("{}{}", if is_absolute { "" } else { folder }, target.trim_start_matches('/')))
 }
@@ -229,11 +290,6 @@ pub(super) fn add(document: &mut Document, archive: &mut Archive<'_>, main: &str
     let mut workbook = Workbook::default();
     if let Some(source) = part(archive, &name_of("/styles")) {
         walk(source, &["numFmts", "fonts", "fills", "cellXfs", "dxf"], |it| {
-            let font: Look = it.child("font").map(look).unwrap_or_default();
-            let is_blanked: bool = font.color == Some(Color::WHITE) && it.child("fill").is_none();
-            if it.name == "dxf" && (font.is_struck || is_blanked || it.child("numFmt").is_some()) {
-                document.warn(CONDITIONS);
-            }
             workbook.read_style(&it);
             Ok(())
         })?;

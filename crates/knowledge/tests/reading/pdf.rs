@@ -26,14 +26,16 @@ fn pdf(contents: &[String]) -> Vec<u8> {
         text(50, 500, 10, "Stamp").into(),
     );
     let picture = dictionary! {
-        "Subtype" => "Image", "Width" => 1, "Height" => 1, "BitsPerComponent" => 8,
+        "Subtype" => "Image", "Width" => 200, "Height" => 1, "BitsPerComponent" => 8,
         "ColorSpace" => "DeviceGray",
     };
     let resources = dictionary! {
         "Font" => dictionary! { "F" => font },
-        "ExtGState" => dictionary! { "Clear" => dictionary! { "ca" => 0 } },
+        "ExtGState" => dictionary! {
+            "Clear" => dictionary! { "ca" => 0 }, "Marker" => dictionary! { "BM" => "Multiply" },
+        },
         "XObject" => dictionary! {
-            "Form" => pdf.add_object(form), "Scan" => pdf.add_object(Stream::new(picture, vec![0])),
+            "Form" => pdf.add_object(form), "Scan" => pdf.add_object(Stream::new(picture, [0, 128].repeat(100))),
         },
     };
     let kids = Vec::from_iter(contents.iter().map(|content| {
@@ -102,6 +104,20 @@ fn a_cell_can_have_two_lines_and_a_heading_can_stand_beside_its_numbers() {
 }
 
 #[test]
+fn a_merged_heading_names_its_columns_only_if_it_begins_at_the_first() {
+    let loft = |rows: [&str; 3]| read("a.pdf", pdf(&[grid(70, &rows)]));
+    let between = ["Room,,Summer,,,Winter", ",Adult,,Child,Adult,,Child", "Loft,9,,5,7,,3"];
+    let middle = ["Room,,Summer,,,Winter", ",One,Two,Six,One,Two,Six", "Loft,4,5,6,1,2,3"];
+    for (rows, values) in [(between, "9 | 5 | 7 | 3"), (middle, "4 | 5 | 6 | 1 | 2 | 3")] {
+        let reading = loft(rows);
+        assert_eq!(reading.with("Loft"), format!("[page 1] Loft | {values}"));
+        assert!(reading.warning.contains("above several columns"), "{reading:#?}");
+    }
+    let first = loft(["Room,Summer,,Winter", ",Adult,Child,Adult,Child", "Loft,9,5,7,3"]);
+    assert!(first.has("Summer Child: 5 | Winter Adult: 7"), "{first:#?}");
+}
+
+#[test]
 fn a_row_whose_cells_touch_is_no_section() {
     let rows = grid(100, &["Mon,closed", "Tuesday to Friday 8:00", "Sat,9:00", "Sun,10:00"]);
     assert_eq!(read("a.pdf", pdf(&[rows])).with("Sat"), "[page 1] Sat | 9:00");
@@ -152,6 +168,11 @@ fn invisible_text_is_left_out() {
         text(50, 500, 0, "Stamp"),
         text(700, 500, 10, "Stamp"),
         "1 g /Form Do".into(),
+        format!("{secret} 48 498 40 11 re f"),
+        format!("{secret} 1 g 60 498 40 11 re f"),
+        format!("{secret} 200 0 0 100 0 450 cm /Scan Do"),
+        format!("0 0 10 10 re W n {secret}"),
+        format!("0.2 0.4 0.8 rg 0 0 600 600 re f {secret}"),
     ] {
         let reading = read("a.pdf", pdf(&[format!("q {hidden} Q {}", text(50, 700, 10, "Tea"))]));
         assert_eq!(reading.passages, [("page 1".into(), "Tea".into())], "{hidden}");
@@ -164,12 +185,25 @@ fn invisible_text_is_left_out() {
 }
 
 #[test]
+fn a_corrected_price_replaces_the_one_under_its_patch() {
+    let patch: &str = "q 1 g 148 696 40 14 re f Q ";
+    let content: String = grid(100, &["Tea,4.50"]) + patch + &text(150, 700, 10, "5.20");
+    assert_eq!(read("a.pdf", pdf(&[content])).with("Tea"), "[page 1] Tea 5.20");
+}
+
+#[test]
 fn white_text_on_a_colour_and_the_text_of_a_scan_are_read() {
     let scan: &str = "q 600 0 0 800 0 0 cm /Scan Do Q";
     for shown in [
         "0 0 1 rg 40 490 100 20 re f 1 g /Form Do".into(),
         format!("{scan} 1 g /Form Do"),
         format!("3 Tr /Form Do {scan}"),
+        format!("/Form Do {scan}"),
+        format!("/Form Do q /Marker gs 1 1 0 rg 40 490 200 20 re f Q {}", text(150, 500, 10, "A")),
+        format!(
+            "/Form Do q 140 0 90 800 re W n 1 g 0 0 600 800 re f Q {}",
+            text(150, 500, 10, "A")
+        ),
     ] {
         let reading = read("a.pdf", pdf(std::slice::from_ref(&shown)));
         assert!(reading.has("Stamp") && reading.warning.is_empty(), "{shown}");

@@ -73,6 +73,7 @@ fn tables_side_by_side_have_no_headings_and_no_sections() {
         assert!(reading.warning.contains("side by side"), "{reading:#?}");
         assert_eq!(reading.with("Fig"), "[row 3] Tea | 2 | Fig | 3");
     }
+    check(&[("Drink,Price,Pie,price/HOT/Tea,2,Fig,3", "[] Tea | 2 | Fig | 3")]);
     assert_eq!(read("a.csv", "Drink,Cup,Mug,Pot\nTea,2,3,5\nMate,3,4,6").warning, "");
 }
 
@@ -100,6 +101,30 @@ fn a_second_table_has_nothing_of_the_first() {
         ("Summer/To,Fare/Zoo,2//Winter/To,Fare/Zoo,1", "[Winter] To: Zoo | Fare: 1"),
         ("To,Day,Week/Zoo,2,9/Pub,3,8//Mon,9:00,17:00", "[] Mon | 9:00 | 17:00"),
     ]);
+}
+
+#[test]
+fn a_title_in_a_table_without_sections_ends_the_headings() {
+    check(&[
+        ("To,Day,Week/Zoo,2,9//Bikes/Tandem,4,20", "[Bikes] Tandem | 4 | 20"),
+        ("Buses/To,Day,Week/Zoo,2,9//Bikes/Tandem,4,20/Trike,5,25", "[Bikes] Trike | 5 | 25"),
+        ("To,Day,Week/Zoo,2,9/HOURS/Mon,9:00,17:00", "[HOURS] Mon | 9:00 | 17:00"),
+        ("Item,Cup,Pot/Soups/Leek,2,9//Drinks/Tea,3,8", "[Drinks] Item: Tea | Cup: 3 | Pot: 8"),
+        ("Item,Cup,Pot/Leek,2,9/DRINKS/Tea,3,8", "[DRINKS] Item: Tea | Cup: 3 | Pot: 8"),
+    ]);
+    let reading = read("a.csv", "To,Day,Week\nZoo,2,9\n\nBikes\nTandem,4,20");
+    assert!(reading.warning.contains("may be another table"), "{reading:#?}");
+}
+
+#[test]
+fn a_row_with_more_cells_than_the_headings_has_no_headings() {
+    let rows: String = "Tea,2,3\n".repeat(40);
+    let csv = read("a.csv", format!("Item,Small,Large\n{rows}Mocha,3,50,4,50\nMilk,1,2,,"));
+    assert_eq!(csv.with("Mocha"), "[row 42] Mocha | 3 | 50 | 4 | 50");
+    assert_eq!(csv.with("Milk"), "[row 43] Item: Milk | Small: 1 | Large: 2");
+    assert!(csv.warning.ends_with("in quotes, first in row 42"), "{csv:#?}");
+    let markdown = read("a.md", "|Item|Price|\n|-|-|\n|Tea|2|\n|Pie|big|4|");
+    assert_eq!(markdown.with("Pie"), "[row 3] Pie | big | 4");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! DOCX and Markdown.
 
-use crate::{Reading, read, zipped};
+use crate::{Reading, read, try_read, zipped};
 
 fn docx(body: &str) -> Reading {
     let styles = r#"<styles><style styleId="Note"><rPr><vanish/></rPr></style>
@@ -68,10 +68,24 @@ fn hidden_text_stays_out_with_a_warning() {
         docx(&format!("{shown}<p>{}</p>", run(r#"<rStyle val="Note"/>"#, "secret"))),
         docx(&format!("{shown}{}", paragraph("Memo", "secret"))),
         read("a.md", "Bath <!-- a\nsecret -->"),
+        read("a.md", "Bath\n\n[//]: # (secret)"),
+        read("a.md", "[comment]: <> (secret)\nBath"),
     ] {
         assert_eq!(reading.passages, [(String::new(), "Bath".into())]);
         assert_eq!(reading.warning, "hidden texts that are left out: 1");
     }
+}
+
+#[test]
+fn markdown_with_html_that_hides_text_is_refused() {
+    for tag in ["span hidden", "p class=a HIDDEN=''", "span style='display: none'"] {
+        let text: String = format!("Bath\n<{tag}>secret");
+        let refusal: String = try_read("", "a.md", text.as_bytes()).unwrap_err();
+        assert!(refusal.contains("line 2"), "{refusal}");
+    }
+    let shown = read("a.md", "<b>No hidden fees</b> for <img alt='a hidden door'> ages <5 hidden>");
+    assert!(shown.has("fees"));
+    assert!(read("a.md", "Write `<p hidden>`:\n```\n<p hidden>note</p>\n```").has("note"));
 }
 
 #[test]
@@ -96,6 +110,24 @@ fn text_in_the_colour_of_its_background_is_left_out() {
     for look in [r#"<sz val="2"/>"#, r#"<highlight val="black"/>"#, r#"<color val="FFFFFF"/>"#] {
         let runs: String = [run("", "4"), run(look, "secret"), run("", "50")].concat();
         assert_eq!(docx(&format!("<p>{runs}</p>")).with("4"), "[] 4 50", "{look}");
+    }
+}
+
+#[test]
+fn a_drawing_in_front_of_the_text_is_refused() {
+    for (behind, wrap, fill, is_refused) in [
+        (0, "wrapNone", "solidFill", true),
+        (1, "wrapNone", "solidFill", false),
+        (0, "wrapSquare", "solidFill", false),
+        (0, "wrapNone", "noFill", false),
+    ] {
+        let body: String = format!(
+            r#"<document><p><r><t>Bath</t><drawing><anchor behindDoc="{behind}"><{wrap}/>
+            <extent cx="900000" cy="200000"/><wsp><spPr><{fill}/></spPr></wsp></anchor></drawing>
+            </r></p></document>"#
+        );
+        let read = try_read("", "a.docx", &zipped(&[("word/document.xml", &*body)]));
+        assert_eq!(read.is_err_and(|it| it.contains("in front")), is_refused, "{body}");
     }
 }
 

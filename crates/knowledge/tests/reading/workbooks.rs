@@ -95,10 +95,55 @@ fn a_row_that_is_too_low_to_be_seen_is_hidden() {
 }
 
 #[test]
-fn a_conditional_format_that_strikes_values_out_has_a_warning() {
-    let styles = "<dxfs><dxf><font><strike/></font></dxf></dxfs>";
-    let reading = read("a.xlsx", xlsx("", styles, r#"<row><c t="str"><v>Tea</v></c></row>"#));
-    assert!(reading.warning.contains("conditional formats"), "{reading:#?}");
+fn a_solid_fill_without_a_colour_is_black() {
+    let styles: &str = r#"<fonts><font><color theme="1"/></font></fonts>
+        <fills><fill><patternFill/></fill><fill><patternFill patternType="solid"/></fill></fills>
+        <cellXfs><xf fontId="0" fillId="0"/><xf fontId="0" fillId="1"/></cellXfs>"#;
+    let row: &str = r#"<row><c t="str"><v>Tea</v></c><c t="str" s="1"><v>secret</v></c></row>"#;
+    let reading = read("a.xlsx", xlsx("", styles, row));
+    assert!(reading.has("Tea") && !reading.has("secret"), "{reading:#?}");
+}
+
+#[test]
+fn a_conditional_format_that_can_hide_or_strike_values_is_refused() {
+    let white: &str = r#"<font><color theme="0"/></font>"#;
+    let fill =
+        |color| format!(r#"<fill><patternFill><bgColor rgb="{color}"/></patternFill></fill>"#);
+    for (look, cells, is_refused) in [
+        ("<font><strike/></font>", "A1", true),
+        (white, "C1 A1:A9", true),
+        (r#"<numFmt formatCode=";;;"/>"#, "A1", true),
+        (&fill("FF000000"), "A1", true),
+        (white, "B1:B9", false),
+        (&(white.to_owned() + &fill("FFCC0000")), "A1", false),
+    ] {
+        let sheet: String = format!(
+            r#"<row><c t="str"><v>Tea</v></c></row>
+            <conditionalFormatting sqref="{cells}"><cfRule dxfId="0"/></conditionalFormatting>"#
+        );
+        let bytes: Vec<u8> = xlsx("", &format!("<dxfs><dxf>{look}</dxf></dxfs>"), &sheet);
+        let refusal: String = try_read("", "a.xlsx", &bytes).err().unwrap_or_default();
+        assert_eq!(refusal.contains("conditional format"), is_refused, "{look} in {cells}");
+    }
+}
+
+/// LibreOffice has saved these files from their `.fods`.
+#[test]
+fn each_format_gives_nothing_that_a_condition_or_a_shape_hides() {
+    let try_sample = |name: &str, ending: &str| {
+        let file: String = format!("{name}.{ending}");
+        try_read("", &file, &std::fs::read(format!("tests/samples/{file}")).unwrap())
+    };
+    for ending in ["xlsx", "xls", "ods"] {
+        assert!(try_sample("blanked", ending).unwrap_err().contains("conditional"), "{ending}");
+        let marked: Reading = try_sample("marked", ending).unwrap();
+        assert!(marked.has("Tea") && marked.has("17") && !marked.has("23"), "{marked:#?}");
+    }
+    let covered: Reading = try_sample("covered", "xlsx").unwrap();
+    assert!(covered.has("17") && covered.has("Gin") && !covered.has("23"), "{covered:#?}");
+    for ending in ["xls", "ods"] {
+        assert!(try_sample("covered", ending).unwrap_err().contains("as XLSX"), "{ending}");
+    }
 }
 
 #[test]
@@ -163,14 +208,14 @@ fn an_ods_hides_tiny_rows_and_columns() {
 }
 
 #[test]
-fn an_ods_warns_of_a_conditional_format_that_strikes_values_out() {
-    for (look, warns) in [("text-line-through-style", true), ("text-underline-style", false)] {
-        let styles: String = format!(
-            r#"<style name="a"><text {look}="solid"/></style>
-            <style name="b"><map apply-style-name="a"/></style>"#
+fn an_ods_whose_style_can_strike_values_out_is_refused() {
+    for (look, is_refused) in [("text-line-through-style", true), ("text-underline-style", false)] {
+        let content: String = format!(
+            r#"<content><style name="a"><text {look}="solid"/></style>
+            <style name="b"><map apply-style-name="a"/></style><table name="List"><table-row>
+            <table-cell style-name="b"><p>Tea</p></table-cell></table-row></table></content>"#
         );
-        let it: Reading =
-            ods(&styles, "<table-row><table-cell><p>Tea</p></table-cell></table-row>");
-        assert_eq!(it.warning.contains("conditional formats"), warns, "{it:#?}");
+        let read = try_read("", "a.ods", &zipped(&[("content.xml", &*content)]));
+        assert_eq!(read.is_err(), is_refused, "{read:#?}");
     }
 }

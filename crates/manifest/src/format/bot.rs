@@ -107,6 +107,8 @@ struct ChannelEntry {
     #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
     invited: Vec<String>,
     #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
+    groups: Vec<String>,
+    #[serde(deserialize_with = "words", skip_serializing_if = "is_default")]
     origins: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]
     title: String,
@@ -159,6 +161,7 @@ macro_rules! channel_as {
             tenant: $from.tenant,
             me: $from.me,
             invited: $from.invited,
+            groups: $from.groups,
             origins: $from.origins,
             title: $from.title,
             color: $from.color,
@@ -213,6 +216,10 @@ impl<'de> Visitor<'de> for Words {
     }
 
     fn visit_u64<E: Error>(self, id: u64) -> Result<Self::Value, E> {
+        Ok(vec![id.to_string()])
+    }
+
+    fn visit_i64<E: Error>(self, id: i64) -> Result<Self::Value, E> {
         Ok(vec![id.to_string()])
     }
 

@@ -29,6 +29,8 @@ pub struct BoundsEntry {
     waiting_tasks: u32,
     #[serde(skip_serializing_if = "is_default")]
     shares: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    host_names: Vec<String>,
 }
 
 impl From<BoundsEntry> for FleetBounds {
@@ -43,6 +45,7 @@ impl From<BoundsEntry> for FleetBounds {
             allowed_hosts,
             waiting_tasks,
             shares,
+            host_names,
         } = entry;
         let allowed_hosts = allowed_hosts.map(|hosts| HostList { hosts });
         let network: i32 = network.as_bound();
@@ -56,6 +59,7 @@ impl From<BoundsEntry> for FleetBounds {
             allowed_hosts,
             waiting_tasks,
             shares,
+            host_names,
         }
     }
 }
@@ -72,6 +76,7 @@ impl From<FleetBounds> for BoundsEntry {
             allowed_hosts,
             waiting_tasks,
             shares,
+            host_names,
         } = bounds;
         let allowed_hosts = allowed_hosts.map(|it| it.hosts);
         let network: NetworkEntry = NetworkEntry(network);
@@ -85,6 +90,7 @@ impl From<FleetBounds> for BoundsEntry {
             allowed_hosts,
             waiting_tasks,
             shares,
+            host_names,
         }
     }
 }

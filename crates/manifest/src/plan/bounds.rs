@@ -60,6 +60,9 @@ fn meanwhile(compared: &Compared) -> Option<FleetBounds> {
     let unbounded = FleetBounds { priority: *PRIORITIES.end(), ..FleetBounds::default() };
     let present: &FleetBounds = compared.present_bounds.as_ref().unwrap_or(&unbounded);
     let (network, allowed_hosts) = wider_reach(present, stated);
+    let mut host_names: Vec<String> = stated.host_names.clone();
+    host_names
+        .extend(present.host_names.iter().filter(|it| !stated.host_names.contains(it)).cloned());
     let bounds = FleetBounds {
         agents: wider(present.agents, stated.agents),
         memory_bytes: wider(present.memory_bytes, stated.memory_bytes),
@@ -68,6 +71,7 @@ fn meanwhile(compared: &Compared) -> Option<FleetBounds> {
         priority: present.priority.max(stated.priority),
         network,
         allowed_hosts,
+        host_names,
         ..stated.clone()
     };
     (bounds != *stated).then_some(bounds)

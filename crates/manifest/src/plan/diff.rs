@@ -185,6 +185,25 @@ impl Compared {
         }
     }
 
+    /// Takes a runtime that does not exist for a mistake, so that nobody deletes its agent for it.
+    pub(super) async fn find_unknown_runtimes(&mut self, session: &Session<'_>) -> Result<()> {
+        let stated = |it: &Fixed| {
+            it.fields.iter().find(|(field, _)| *field == "runtime").map(|(_, [_, new])| new.clone())
+        };
+        if self.fixed.iter().all(|it| stated(it).is_none()) {
+            return Ok(());
+        }
+        let runtimes = crate::runtimes::list(session.client).await?;
+        let known: Vec<String> = runtimes.into_iter().map(|it| it.name).collect();
+        self.fixed.retain(|it| {
+            let Some(name) = stated(it).filter(|name| !known.contains(name)) else { return true };
+            let why = format!("there is no runtime {name}; the runtimes are: {}", known.join(", "));
+            self.wrong.push((it.id.clone(), why));
+            false
+        });
+        Ok(())
+    }
+
     /// Names the models whose calls a budget in money would refuse.
     fn warn_of_missing_prices(&self, note: Note<'_>) {
         let Ok(models) = parse_models(&self.fleet) else { return };

@@ -188,6 +188,7 @@ async fn rehearse_updates(
 ) -> Result<Vec<Refusal>> {
     let mut faults = Vec::new();
     for it in compared {
+        it.find_unknown_runtimes(session).await?;
         for (id, why) in &it.wrong {
             let text = format!("{}: {}/{id}: {why}", it.place(id), it.name);
             faults.push(Refusal::invalid(text));

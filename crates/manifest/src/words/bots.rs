@@ -50,6 +50,12 @@ pub(crate) fn warn_of_changes(
     for ability in new.allow.iter().filter(|it| new.has_guests() && !old.allow.contains(it)) {
         warn(&format!("open {ability:?} to its guests"));
     }
+    for (channel, ids) in new.groups() {
+        let known: &[String] = old.groups().get(channel).copied().unwrap_or_default();
+        for id in ids.iter().filter(|it| !known.contains(it)) {
+            warn(&format!("answer every member of the group {id} on {channel}"));
+        }
+    }
     for tool in old.tools.values().flat_map(|it| &it.confirm) {
         if new.tools.values().any(|it| it.tools.contains(tool) && !it.confirm.contains(tool)) {
             warn(&format!("call the tool {tool} without an approval"));

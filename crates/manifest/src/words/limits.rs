@@ -75,7 +75,7 @@ pub fn bounds_in_words(bounds: &FleetBounds, used: Option<&FleetBounds>) -> Stri
     };
     let network =
         (bounds.network != 0).then(|| format!("network {}", NetworkEntry(bounds.network).name()));
-    let parts: [Option<String>; 8] = [
+    let parts: [Option<String>; 9] = [
         part("agents", |it| it.agents.into(), |it| it.to_string()),
         part("memory", |it| it.memory_bytes, rounded_size),
         part("cpus", |it| it.cpu_millis, cores),
@@ -84,6 +84,8 @@ pub fn bounds_in_words(bounds: &FleetBounds, used: Option<&FleetBounds>) -> Stri
         (bounds.shares > 0).then(|| format!("shares {}", bounds.shares)),
         Some(format!("priority {}", bounds.priority)),
         bounds.allowed_hosts.as_ref().map(|it| format!("hosts {}", it.line())).or(network),
+        (!bounds.host_names.is_empty())
+            .then(|| format!("host names {}", bounds.host_names.join(" "))),
     ];
     parts.into_iter().flatten().collect::<Vec<String>>().join(", ")
 }

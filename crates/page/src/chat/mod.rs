@@ -56,6 +56,8 @@ const ADDRESS_CHARS: std::ops::RangeInclusive<usize> = 3..=200;
 const DIGITS: usize = 32;
 /// Proxies close a request after 60 s.
 const WAIT_S_MAX: u64 = 50;
+/// Longest wait for a bot's look, during which a visitor sees nothing.
+const LOOK_WAIT: Duration = Duration::from_secs(3);
 
 /// Returns whether a path belongs to the web chat.
 pub fn is_asked(path: &str) -> bool {
@@ -104,7 +106,11 @@ fn is_contact(name: &str, address: &str) -> bool {
 }
 
 fn stored(reply: &Value) -> Result<Value, StatusCode> {
-    (reply["is_stored"] == true).then(|| json!({})).ok_or(StatusCode::TOO_MANY_REQUESTS)
+    match (reply["is_stored"] == true, reply["is_final"] == true) {
+        (true, _) => Ok(json!({})),
+        (false, true) => Err(StatusCode::FORBIDDEN),
+        (false, false) => Err(StatusCode::TOO_MANY_REQUESTS),
+    }
 }
 
 /// Returns a script or a style sheet. Each page of a shop loads some, so browsers may keep them.
@@ -130,6 +136,7 @@ fn explain(status: StatusCode) -> Answer {
                 "The request is not valid. A message has 1 to 4,000 characters, a name up to 64, \
                  and an address 3 to 200."
             }
+            StatusCode::FORBIDDEN => "This chat does not take that from this visitor.",
             StatusCode::NOT_FOUND => "This chat is closed, or does not exist.",
             StatusCode::TOO_MANY_REQUESTS => {
                 "This chat takes no more messages now. Try again later."
@@ -155,15 +162,24 @@ impl Chat {
         })
     }
 
-    async fn page(&self, bot: &AgentId) -> Result<Answer, StatusCode> {
-        let about = self.gateways.ask(bot, json!({"op": "about"})).await?;
+    /// Without its bot, the page has no look, and waits for the bot by itself.
+    async fn page(&self, bot: &AgentId, headers: &HeaderMap) -> Result<Answer, StatusCode> {
+        let asked = timeout(LOOK_WAIT, self.gateways.ask(bot, json!({"op": "about"}))).await;
+        let is_framed: bool = headers.get("sec-fetch-dest").is_some_and(|it| it == "iframe");
+        let (status, about): (StatusCode, Value) =
+            match asked.unwrap_or(Err(StatusCode::SERVICE_UNAVAILABLE)) {
+                Ok(about) => (StatusCode::OK, about),
+                // Only the bot knows which sites may frame its chat, so the widget must wait.
+                Err(status) if is_framed => return Err(status),
+                Err(status) => (status, Value::Null),
+            };
         let origins = about["origins"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let policy =
             format!("{POLICY} {}", Vec::from_iter(origins.filter(|it| is_origin(it))).join(" "));
         // Without `<`, no text can end its element.
         let look = about["look"].to_string().replace('<', "\\u003c");
         let (kind, html) = files::find_for_visitor(PAGE).expect("the program has the page");
-        let mut page = answer(StatusCode::OK, kind, html.replace("{look}", &look));
+        let mut page = answer(status, kind, html.replace("{look}", &look));
         page.headers_mut()
             .insert(header::CONTENT_SECURITY_POLICY, policy.parse().expect("plain text"));
         Ok(page)
@@ -247,7 +263,7 @@ impl Chat {
                 Ok(bot) if request.method() == Method::POST => {
                     self.converse(&bot, request, caller).await.map(|it| json_answer(&it))
                 }
-                Ok(bot) => self.page(&bot).await,
+                Ok(bot) => self.page(&bot, request.headers()).await,
                 Err(_) => Err(StatusCode::NOT_FOUND),
             },
         };

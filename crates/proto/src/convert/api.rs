@@ -16,6 +16,7 @@ use fleet_types::{
 };
 use tonic::Status;
 
+pub use super::pending::pending;
 use super::{
     allowed_hosts, bounds, config_text, files, models,
     placement::{self, Stated},
@@ -257,61 +258,6 @@ pub fn evidence(evidence: &core::Evidence) -> String {
     }
 }
 
-/// Describes in words why an agent has no node.
-pub fn pending(reason: core::PendingReason, spec: &core::AgentSpec) -> String {
-    match reason {
-        core::PendingReason::NoNode => "no node is up and open for placements".into(),
-        core::PendingReason::NoRuntime => format!("no open node has runtime {}", spec.runtime),
-        core::PendingReason::NoPorts => {
-            format!("no open node that suits it has {} free ports in one block", spec.ports)
-        }
-        core::PendingReason::NoLabels => format!("no open node has {}", node_labels(spec)),
-        core::PendingReason::NoMemory => {
-            let asked = memory(spec.wants.requests.memory_bytes);
-            format!("no open node that suits it has room: the least full has not {asked} left")
-        }
-        core::PendingReason::NoCpu => {
-            let asked = cores(spec.wants.requests.cpu_millis);
-            format!("no open node that suits it has room: the least full has not {asked} left")
-        }
-        core::PendingReason::OldRuntime => {
-            let version = placement::version(&spec.wants);
-            format!("no open node has runtime {} {version} or newer", spec.runtime)
-        }
-        core::PendingReason::NoVersion => {
-            let version = exact_version(spec);
-            format!("no open node has version {version} of runtime {}", spec.runtime)
-        }
-        core::PendingReason::NotApart => {
-            "every open node has another agent of its fleet, and the two must not share a node"
-                .into()
-        }
-        core::PendingReason::NoFitNode => {
-            "no open node keeps strict agents; `fleet-cluster status` says why".into()
-        }
-        core::PendingReason::RoomKept => {
-            "it is placed in a moment, unless what room there is, is kept for agents on their way"
-                .into()
-        }
-        core::PendingReason::MovesPaused => {
-            "its node was lost, and agents are not moved now".into()
-        }
-        core::PendingReason::HomeOld => {
-            "its newest HOME is on a node that is down or has lost it, and the copies are older \
-             than it allows, are damaged, or may lack acknowledged messages"
-                .into()
-        }
-        core::PendingReason::HomeAway => {
-            "its HOME is on a node that is down or has lost it, or was not restored, and no other node has a copy".into()
-        }
-        core::PendingReason::NodesAwaited => {
-            "the cluster was recovered, and an earlier copy may still run on a node that has not come \
-             back; `fleet-cluster status` names the node"
-                .into()
-        }
-    }
-}
-
 /// Formats an amount of memory for people.
 pub fn memory(bytes: u64) -> String {
     format!("{} MiB of memory", bytes >> 20)
@@ -402,6 +348,7 @@ pub fn agent_spec(spec: &core::AgentSpec) -> v1::AgentSpec {
         files: files::reference(&spec.files),
         public_paths: webhooks::ports_by_path(&spec.public_paths),
         public_sockets: webhooks::ports_by_path(&spec.public_sockets),
+        host_names: webhooks::ports_by_path(&spec.host_names),
         stored_paths: spec.stored_paths.to_vec(),
         limit_senders: spec.limit_senders,
         open_ports: spec.open_ports.iter().copied().map(u32::from).collect(),
@@ -419,6 +366,7 @@ pub fn agent_spec(spec: &core::AgentSpec) -> v1::AgentSpec {
         description: spec.description.clone(),
         bot: spec.bot.as_deref().map(super::bots::bot),
         setup: spec.setup.as_deref().map(super::setup::show),
+        build: spec.build.as_deref().map(super::build::show),
     }
 }
 
@@ -685,9 +633,11 @@ pub fn parse_agent_spec(
         idle_after_seconds: placement::parse_idle_after(spec.idle_after_seconds, spec.idle)?,
         description: super::tasks::parse_description(&spec.description)?,
         setup: spec.setup.map(super::setup::parse).transpose()?,
+        build: spec.build.map(super::build::parse).transpose()?,
         bot: spec.bot.map(super::bots::parse).transpose()?.map(Box::new),
         public_paths,
         public_sockets,
+        host_names: webhooks::parse_host_names(&spec.host_names, ports)?,
         stored_paths: webhooks::parse_stored_paths(&spec.stored_paths)?,
         limit_senders: spec.limit_senders,
         open_ports: super::open_ports::parse(&spec.open_ports)?,

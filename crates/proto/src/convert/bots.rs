@@ -1,5 +1,7 @@
 //! Converts the settings of bots, and checks all that does not depend on the runtime.
 
+use std::collections::BTreeMap;
+
 use fleet_core::model::{Audience, Bot, BotChannel};
 use fleet_types::{
     SecretName,
@@ -17,6 +19,8 @@ use crate::{error::invalid_field, v1};
 const DEFAULT_APOLOGY: &str = "Sorry, I cannot answer right now. Please try again later.";
 const DEFAULT_GUEST_MESSAGES: u32 = 100;
 const TITLE_BYTES_MAX: usize = 100;
+/// The abilities with which the model can carry words from one conversation into another.
+const CROSSING_ABILITIES: [&str; 4] = ["files", "memory", "sessions", "shell"];
 /// From an hour to a hundred years. The minimum catches a number of days without its unit.
 const FORGET_AFTER_S: std::ops::RangeInclusive<u64> = 3_600..=100 * 365 * 86_400;
 
@@ -27,6 +31,17 @@ impl v1::Bot {
     /// Returns whether people beside the owner may write to the bot.
     pub fn has_guests(&self) -> bool {
         matches!(self.audience(), v1::bot::Audience::Invited | v1::bot::Audience::Everyone)
+    }
+
+    /// Returns whether each conversation has a sandbox.
+    pub fn has_sandbox(&self) -> bool {
+        self.allow.iter().any(|it| it.trim() == "sandbox")
+    }
+
+    /// Returns the ids of the group chats, for each channel that names some.
+    pub fn groups(&self) -> BTreeMap<&str, &[String]> {
+        let all = self.channels.iter().map(|(name, it)| (name.as_str(), it.groups.as_slice()));
+        all.filter(|(_, ids)| !ids.is_empty()).collect()
     }
 
     /// Returns the audience as manifests write it.
@@ -78,6 +93,7 @@ impl v1::BotChannel {
             .chain([("webhook", &self.webhook), ("number", &self.number), ("tenant", &self.tenant)])
             .chain(self.me.iter().map(|id| ("me", id)))
             .chain(self.invited.iter().map(|id| ("invited", id)))
+            .chain(self.groups.iter().map(|id| ("groups", id)))
             .chain(self.origins.iter().map(|it| ("origins", it)))
             .chain(self.look())
             .filter(|(_, value)| !value.is_empty())
@@ -158,6 +174,7 @@ pub fn bot(bot: &Bot) -> v1::Bot {
         webhook: it.webhook.clone(),
         number: it.number.clone(),
         tenant: it.tenant.clone(),
+        groups: it.groups.clone(),
     };
     v1::Bot {
         persona: bot.persona.clone(),
@@ -258,6 +275,13 @@ fn parse_origins(key: &str, texts: &[String]) -> Result<Vec<String>, Status> {
     parse_words(key, &all, BOT_ENTRIES_MAX)
 }
 
+fn parse_groups(key: &str, texts: &[String]) -> Result<Vec<String>, Status> {
+    if texts.iter().any(|it| it.contains('*')) {
+        return Err(invalid(key, "has a pattern: name each group by its id"));
+    }
+    parse_words(key, texts, INVITED_MAX)
+}
+
 fn parse_title(key: &str, text: &str) -> Result<String, Status> {
     if text.trim().contains(['\n', '\r']) {
         return Err(invalid(key, "has several lines: write one, and the rest as `greeting`"));
@@ -303,6 +327,7 @@ fn parse_channel(name: &str, channel: &v1::BotChannel) -> Result<(String, BotCha
         tenant: parse_word(&key("tenant"), &channel.tenant)?,
         me: parse_words(&key("me"), &channel.me, BOT_ENTRIES_MAX)?,
         invited: parse_words(&key("invited"), &channel.invited, INVITED_MAX)?,
+        groups: parse_groups(&key("groups"), &channel.groups)?,
     };
     Ok((name.into(), parsed))
 }
@@ -318,6 +343,35 @@ fn check_links(bot: &v1::Bot) -> Result<(), Status> {
         return Ok(());
     };
     Err(invalid("link_guests", why))
+}
+
+/// Refuses a sandbox beside the whole shell, because the owner would rely on the sandbox.
+fn check_sandbox(bot: &v1::Bot) -> Result<(), Status> {
+    let why: &str = if !bot.has_sandbox() {
+        return Ok(());
+    } else if !bot.has_guests() {
+        "has sandbox, but the audience me has the whole shell: set `audience` to invited or \
+         everyone, or remove sandbox"
+    } else if bot.allow.iter().any(|it| it.trim() == "shell") {
+        "has sandbox and shell, which reaches every sandbox: remove shell"
+    } else {
+        return Ok(());
+    };
+    Err(invalid("allow", why))
+}
+
+/// Refuses groups in a bot that could show them something from a private chat.
+fn check_groups(bot: &v1::Bot) -> Result<(), Status> {
+    let Some(channel) = bot.groups().keys().next().copied() else { return Ok(()) };
+    let crossing = bot.allow.iter().map(|it| it.trim()).find(|it| CROSSING_ABILITIES.contains(it));
+    let why: &str = if !bot.has_guests() {
+        "would give each member the owner's abilities: set `audience` to invited or everyone"
+    } else if let Some(ability) = crossing {
+        &format!("could read private chats through {ability}: remove {ability} from `allow`")
+    } else {
+        return Ok(());
+    };
+    Err(invalid(&format!("channels.{channel}.groups"), why))
 }
 
 /// Reads the settings of a bot.
@@ -343,6 +397,8 @@ pub fn parse(bot: v1::Bot) -> Result<Bot, Status> {
     }
     check_count("channels", bot.channels.len(), BOT_ENTRIES_MAX, "entries")?;
     check_links(&bot)?;
+    check_sandbox(&bot)?;
+    check_groups(&bot)?;
     let channels = bot.channels.iter().map(|(name, channel)| parse_channel(name, channel));
     Ok(Bot {
         tools: bot_tools::parse_servers(&bot)?,

@@ -1,5 +1,7 @@
 //! Conversions of the bounds and the defaults of a fleet between plain values and the public API.
 
+use std::collections::BTreeSet;
+
 use fleet_core::{
     Agent, AgentSpec, Fleet, State,
     model::{AgentDefaults, Bounds, Network, Summed},
@@ -7,11 +9,12 @@ use fleet_core::{
 use fleet_types::ResourceLimits;
 use tonic::Status;
 
-use super::{allowed_hosts, api, models};
+use super::{allowed_hosts, api, models, webhooks::check_host_name};
 use crate::{error::invalid_field, v1};
 
 /// Lowest bound for memory and disk, in bytes. A lower number lacks its unit.
 const BYTES_MIN: u64 = 1 << 20;
+const HOST_NAMES: &str = "fleet.bounds.host_names";
 
 impl From<v1::DefaultLimits> for v1::ResourceLimits {
     fn from(limits: v1::DefaultLimits) -> Self {
@@ -52,6 +55,7 @@ pub fn show(bounds: &Bounds) -> v1::FleetBounds {
         priority: bounds.priority,
         network: models::network(bounds.network),
         allowed_hosts: bounds.allowed_hosts.as_ref().map(allowed_hosts::show),
+        host_names: bounds.host_names.clone(),
         waiting_tasks: bounds.waiting_tasks,
         shares: bounds.shares,
     }
@@ -86,6 +90,23 @@ pub(super) fn spec_of(state: &State, agent: &Agent, spec: &AgentSpec) -> v1::Age
 /// # Errors
 /// When a bound is invalid.
 pub fn parse(bounds: &v1::FleetBounds) -> Result<Bounds, Status> {
+    if let Some(wildcard) = bounds.host_names.iter().find(|it| it.starts_with("*.")) {
+        let why: &str = "list each name of the fleet, because with a wildcard one fleet could use \
+                         up the orders that the authority allows the cluster";
+        return Err(invalid_field("HOST_NAME_INVALID", HOST_NAMES, wildcard, why));
+    }
+    parse_widest(bounds)
+}
+
+/// Reads the widest bounds that a provisioner may give, whose host names may have wildcards.
+///
+/// # Errors
+/// When a bound is invalid.
+pub fn parse_widest(bounds: &v1::FleetBounds) -> Result<Bounds, Status> {
+    api::check_words(HOST_NAMES, bounds.host_names.iter())?;
+    for entry in &bounds.host_names {
+        check_host_name(HOST_NAMES, entry, entry.strip_prefix("*.").unwrap_or(entry))?;
+    }
     api::check_priority("fleet.bounds.priority", bounds.priority)?;
     for (key, bytes) in [("memory_bytes", bounds.memory_bytes), ("disk_bytes", bounds.disk_bytes)] {
         if (1..BYTES_MIN).contains(&bytes) {
@@ -103,6 +124,7 @@ pub fn parse(bounds: &v1::FleetBounds) -> Result<Bounds, Status> {
         priority: bounds.priority,
         network: allowed_hosts::parse_network("fleet.bounds", bounds.network, hosts)?,
         allowed_hosts: allowed_hosts::parse("fleet.bounds", hosts)?,
+        host_names: BTreeSet::from_iter(&bounds.host_names).into_iter().cloned().collect(),
         waiting_tasks: bounds.waiting_tasks,
         shares: bounds.shares,
     })

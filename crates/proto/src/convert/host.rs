@@ -58,6 +58,7 @@ pub fn assignment(
         last_erasure: 0,
         last_protection: 0,
         is_bounded: false,
+        build: String::new(),
         tcp_routes: Default::default(),
         is_separated: false,
         swap_beside_limit: None,

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use fleet_core::{
     Cause, Cost, Dimension, EventKind, FULL, Headroom, HomeMode, HomePolicy, Load, Node,
     NodeCapacity, PendingReason, PlacementPolicy, Quarantine, QuarantineCause, Rejection,
-    RoleCause, Schedulable, State, Wants, model::Idle, scheduler::rebalance::Move,
+    RoleCause, Schedulable, State, Wants,
+    model::{AgentOrder, Idle},
+    scheduler::rebalance::Move,
 };
 use fleet_types::{
     Labels, NodeId, Resources,
@@ -265,7 +267,8 @@ pub fn headroom(room: Headroom) -> v1::Headroom {
     }
 }
 
-fn node_name(state: &State, id: NodeId) -> String {
+/// Returns the name of a node, or its number if the node was removed.
+pub fn node_name(state: &State, id: NodeId) -> String {
     let removed = || format!("{id} (removed)");
     state.nodes().get(&id).map_or_else(removed, |node| node.name.to_string())
 }
@@ -349,7 +352,7 @@ pub fn ports(state: &State, node: NodeId) -> v1::ListNodePortsResponse {
 pub fn cause(cause: Cause) -> &'static str {
     match cause {
         Cause::Operator | Cause::Choice => "an operator moves it",
-        Cause::Drain => "its node is drained",
+        Cause::Drain => "its node is being drained",
         Cause::Rebalance => {
             "another node has more room or fewer small agents, or its fleet is spread anew"
         }
@@ -360,7 +363,7 @@ pub fn cause(cause: Cause) -> &'static str {
         Cause::SickNode => "its node is sick",
         Cause::Failure => "it fails on its node, and tries another one",
         Cause::Shutdown => "the machine of its node shuts down",
-        Cause::DrainOverdue => "its node is drained, and the deadline for that has passed",
+        Cause::DrainOverdue => "its node is being drained, and the deadline for that has passed",
     }
 }
 
@@ -379,6 +382,7 @@ fn was_pending(reason: PendingReason) -> &'static str {
         PendingReason::NotApart => "every open node had another of its fleet",
         PendingReason::NoLabels => "no open node had the labels it asks for",
         PendingReason::NoFitNode => "no open node kept strict agents",
+        PendingReason::NoSandbox => "no open node could confine its sandbox",
         PendingReason::MovesPaused => "its node was lost while agents were not moved",
         PendingReason::HomeOld => {
             "the copies of its HOME were older than it allows, damaged, or may have lacked messages"
@@ -506,6 +510,14 @@ fn told(state: &State, event: &fleet_core::Event) -> (&'static str, String) {
         }
         EventKind::AgentEvicted { cause: why } => ("AGENT_EVICTED", asked_to_leave(*why)),
         EventKind::AgentKept => ("AGENT_KEPT", "stays after all".into()),
+        EventKind::AgentOrdered(order) => {
+            let verb: &str = match order {
+                AgentOrder::Start => "start",
+                AgentOrder::Stop => "stop",
+                AgentOrder::Restart => "restart",
+            };
+            ("AGENT_ORDERED", format!("was told to {verb}"))
+        }
         EventKind::AgentDeleted => ("AGENT_DELETED", "deleted".into()),
         EventKind::HomeLeftBehind
         | EventKind::HomeCopyUsed { .. }
@@ -529,7 +541,7 @@ fn told(state: &State, event: &fleet_core::Event) -> (&'static str, String) {
             let what = match schedulable {
                 Schedulable::Open => "takes agents",
                 Schedulable::Cordoned => "takes no new agents",
-                Schedulable::Draining => "is drained",
+                Schedulable::Draining => "begins a drain",
             };
             ("NODE_SCHEDULING", what.into())
         }

@@ -14,10 +14,15 @@ pub const FOLDER: &str = ".fleet-setup";
 /// # Errors
 /// Returns `INVALID_ARGUMENT` with the field and advice.
 pub fn parse(setup: v1::Setup) -> Result<Box<Setup>, Status> {
-    let v1::Setup { command, timeout_seconds } = setup;
-    let invalid = |why: &str| invalid_field("COMMAND_INVALID", "agent.spec.setup.command", "", why);
+    parse_step("setup", setup.command, setup.timeout_seconds).map(Box::new)
+}
+
+/// Checks the command and the timeout of the field `key` of a specification.
+pub(super) fn parse_step(key: &str, command: String, seconds: u32) -> Result<Setup, Status> {
+    let field: String = format!("agent.spec.{key}.command");
+    let invalid = |why: &str| invalid_field("COMMAND_INVALID", &field, "", why);
     if command.trim().is_empty() {
-        return Err(invalid("is empty: state a command, or leave the setup out"));
+        return Err(invalid(&format!("is empty: state a command, or leave the {key} out")));
     }
     if command.contains('\0') {
         return Err(invalid("holds a NUL, which no shell can read: remove it"));
@@ -29,12 +34,12 @@ pub fn parse(setup: v1::Setup) -> Result<Box<Setup>, Status> {
             command.len()
         )));
     }
-    if timeout_seconds > START_TIMEOUT_S_MAX {
-        let field = "agent.spec.setup.timeout_seconds";
-        let why = format!("{timeout_seconds} s is too long: use at most {START_TIMEOUT_S_MAX} s");
-        return Err(invalid_field("LIMIT_REACHED", field, &timeout_seconds.to_string(), why));
+    if seconds > START_TIMEOUT_S_MAX {
+        let field: String = format!("agent.spec.{key}.timeout_seconds");
+        let why = format!("{seconds} s is too long: use at most {START_TIMEOUT_S_MAX} s");
+        return Err(invalid_field("LIMIT_REACHED", &field, &seconds.to_string(), why));
     }
-    Ok(Box::new(Setup { command, timeout_seconds }))
+    Ok(Setup { command, timeout_seconds: seconds })
 }
 
 pub(super) fn show(setup: &Setup) -> v1::Setup {

@@ -1,7 +1,8 @@
-//! Reads the paths on which an agent gets webhooks.
+//! Reads the paths and the host names at which an agent gets requests from outside.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fleet_types::{host_name::is_host_name, limits::AGENT_HOST_NAMES_MAX};
 use tonic::Status;
 
 use super::api::check_words;
@@ -30,9 +31,46 @@ pub(super) fn parse_public_paths(
     ports: u16,
 ) -> Result<Box<[(String, u16)]>, Status> {
     check_words(field, paths.keys())?;
+    paths.keys().try_for_each(|path| check_path(field, path))?;
+    parse_ports("PATH_INVALID", field, paths, ports)
+}
+
+/// Checks the form of a host name. `entry` is the name, perhaps behind a wildcard.
+pub(super) fn check_host_name(field: &str, entry: &str, name: &str) -> Result<(), Status> {
+    if is_host_name(name) {
+        return Ok(());
+    }
+    let entry: String = format!("{entry:.80}");
+    let why: String = format!(
+        "{entry:?} is no host name: write one public DNS name in lower case and in ASCII, without \
+         a scheme or a port, like app.example.com"
+    );
+    Err(invalid_field("HOST_NAME_INVALID", field, &entry, why))
+}
+
+/// Reads the host names of an agent.
+pub(super) fn parse_host_names(
+    names: &BTreeMap<String, u32>,
+    ports: u16,
+) -> Result<Box<[(String, u16)]>, Status> {
+    let field: &str = "agent.spec.host_names";
+    if names.len() > AGENT_HOST_NAMES_MAX {
+        let why: String = format!("an agent may have at most {AGENT_HOST_NAMES_MAX} host names");
+        return Err(invalid_field("LIMIT_REACHED", field, &names.len().to_string(), why));
+    }
+    names.keys().try_for_each(|name| check_host_name(field, name, name))?;
+    parse_ports("HOST_NAME_INVALID", field, names, ports)
+}
+
+/// Reads the numbers of ports by path or by name, for an agent with a number of `ports`.
+fn parse_ports(
+    reason: &str,
+    field: &str,
+    paths: &BTreeMap<String, u32>,
+    ports: u16,
+) -> Result<Box<[(String, u16)]>, Status> {
     let parse = |(path, port): (&String, &u32)| {
-        let invalid = |why: String| invalid_field("PATH_INVALID", field, path, why);
-        check_path(field, path)?;
+        let invalid = |why: String| invalid_field(reason, field, path, why);
         match u16::try_from(*port).ok().filter(|port| *port < ports) {
             Some(port) => Ok((path.clone(), port)),
             None => Err(invalid(format!(

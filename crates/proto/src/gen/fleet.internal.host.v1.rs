@@ -331,6 +331,9 @@ pub struct Assignment {
     /// True if the agent's fleet has bounds. The agent then starts only on a node that confines it.
     #[prost(bool, tag = "1578")]
     pub is_bounded: bool,
+    /// Name of the build whose result the agent needs; empty for none.
+    #[prost(string, tag = "1600")]
+    pub build: ::prost::alloc::string::String,
 }
 impl ::prost::Name for Assignment {
     const NAME: &'static str = "Assignment";
@@ -1598,6 +1601,10 @@ pub struct HomeReport {
     /// Empty if they have not.
     #[prost(string, tag = "1400")]
     pub slowness: ::prost::alloc::string::String,
+    /// Number of the paths in a copy, plus that of the changes in its latest update. An update may
+    /// take longer the more there are.
+    #[prost(uint64, tag = "1401")]
+    pub entries: u64,
 }
 impl ::prost::Name for HomeReport {
     const NAME: &'static str = "HomeReport";
@@ -2406,6 +2413,117 @@ impl ::prost::Name for TidyHomeResponse {
         "/fleet.internal.host.v1.TidyHomeResponse".into()
     }
 }
+/// Request for AgentHostService.SyncBuilds.
+///
+/// The name of a build is "FLEET/DIGEST". Only voters can compute the digest, so that a node knows
+/// only the names of the builds that it may have.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SyncBuildsRequest {
+    /// Raft term of the caller.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// Number of the node that the request is meant for.
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
+    /// Epoch of that node.
+    #[prost(uint64, tag = "3")]
+    pub epoch: u64,
+    /// Builds to begin. The host ignores an order for which it has no free slot.
+    #[prost(message, repeated, tag = "4")]
+    pub orders: ::prost::alloc::vec::Vec<BuildOrder>,
+    /// Names of the builds to end or to remove.
+    #[prost(string, repeated, tag = "5")]
+    pub obsolete: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for SyncBuildsRequest {
+    const NAME: &'static str = "SyncBuildsRequest";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.SyncBuildsRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.SyncBuildsRequest".into()
+    }
+}
+/// An order to fetch the result of a build, or else to run the build.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BuildOrder {
+    /// Name of the build.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// An agent that needs the result, and whose log gets the output.
+    #[prost(message, optional, tag = "2")]
+    pub agent: ::core::option::Option<AgentKey>,
+    /// Definition of that agent, with only those variables that the build gets.
+    #[prost(message, optional, tag = "3")]
+    pub spec: ::core::option::Option<super::super::super::v1::AgentSpec>,
+    /// Values of the variables in `spec.secret_environment`, by the variables' names.
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub secret_values: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The files that the build gets.
+    #[prost(message, repeated, tag = "5")]
+    pub files: ::prost::alloc::vec::Vec<super::super::super::v1::File>,
+    /// Nodes of the same platform that have the result, with the addresses of their API listeners.
+    #[prost(btree_map = "uint64, string", tag = "6")]
+    pub sources: ::prost::alloc::collections::BTreeMap<
+        u64,
+        ::prost::alloc::string::String,
+    >,
+    /// True if the agent's fleet has bounds.
+    #[prost(bool, tag = "7")]
+    pub is_bounded: bool,
+    /// Largest size of the build's files, in bytes.
+    #[prost(uint64, tag = "8")]
+    pub bytes_max: u64,
+}
+impl ::prost::Name for BuildOrder {
+    const NAME: &'static str = "BuildOrder";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.BuildOrder".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.BuildOrder".into()
+    }
+}
+/// Response of AgentHostService.SyncBuilds.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SyncBuildsResponse {
+    /// Digest of the node's processor and distribution. Results fit only nodes of the same platform.
+    #[prost(string, tag = "1")]
+    pub platform: ::prost::alloc::string::String,
+    /// Names of the complete results.
+    #[prost(string, repeated, tag = "2")]
+    pub results: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of incomplete results, and of results for an earlier platform of the node.
+    #[prost(string, repeated, tag = "3")]
+    pub leftovers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the builds that the node runs or fetches.
+    #[prost(string, repeated, tag = "4")]
+    pub running: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the builds for which agents wait in order to start.
+    #[prost(string, repeated, tag = "5")]
+    pub awaited: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Reasons of the builds that have failed since the previous response, by name.
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub failures: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+impl ::prost::Name for SyncBuildsResponse {
+    const NAME: &'static str = "SyncBuildsResponse";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.SyncBuildsResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.SyncBuildsResponse".into()
+    }
+}
 /// Generated client implementations.
 pub mod agent_host_service_client {
     #![allow(
@@ -2584,6 +2702,37 @@ pub mod agent_host_service_client {
                     GrpcMethod::new(
                         "fleet.internal.host.v1.AgentHostService",
                         "SyncHomes",
+                    ),
+                );
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
+        /// Tells the host which builds to begin and to remove, and returns the builds that it has.
+        pub async fn sync_builds(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SyncBuildsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SyncBuildsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.internal.host.v1.AgentHostService/SyncBuilds",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "fleet.internal.host.v1.AgentHostService",
+                        "SyncBuilds",
                     ),
                 );
             let req = req.map(crate::codec::AnyMessage::new);
@@ -2910,6 +3059,14 @@ pub mod agent_host_service_server {
             tonic::Response<super::SyncHomesResponse>,
             tonic::Status,
         >;
+        /// Tells the host which builds to begin and to remove, and returns the builds that it has.
+        async fn sync_builds(
+            &self,
+            request: tonic::Request<super::SyncBuildsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SyncBuildsResponse>,
+            tonic::Status,
+        >;
         /// Lists the HOME, the copy and the earlier states of an agent on this node.
         async fn list_points(
             &self,
@@ -3188,6 +3345,51 @@ pub mod agent_host_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SyncHomesSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/fleet.internal.host.v1.AgentHostService/SyncBuilds" => {
+                    #[allow(non_camel_case_types)]
+                    struct SyncBuildsSvc<T: AgentHostService>(pub Arc<T>);
+                    impl<
+                        T: AgentHostService,
+                    > tonic::server::UnaryService<super::SyncBuildsRequest>
+                    for SyncBuildsSvc<T> {
+                        type Response = super::SyncBuildsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SyncBuildsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AgentHostService>::sync_builds(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SyncBuildsSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -5946,6 +6148,12 @@ pub struct ReadCountersResponse {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// The trial message or the test on which each bot works, in words, by "fleet/agent".
+    #[prost(btree_map = "string, string", tag = "1450")]
+    pub trial_steps: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for ReadCountersResponse {
     const NAME: &'static str = "ReadCountersResponse";
@@ -6030,6 +6238,9 @@ pub struct TryModelRequest {
     /// If set, the node talks to the gateway of `agent`, and makes no call of its own.
     #[prost(message, optional, tag = "7")]
     pub gateway: ::core::option::Option<GatewayTrial>,
+    /// True if the call does not count as usage of `agent`.
+    #[prost(bool, tag = "8")]
+    pub is_unbilled: bool,
 }
 impl ::prost::Name for TryModelRequest {
     const NAME: &'static str = "TryModelRequest";
@@ -6199,9 +6410,15 @@ pub struct TellOutcomeRequest {
     /// The note for the model.
     #[prost(string, tag = "3")]
     pub text: ::prost::alloc::string::String,
-    /// Idempotency key.
+    /// Idempotency key. A repeat only asks how far the answer to the note has come.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
+    /// True if `text` is a message for the bot's owner, and not a note. It has no conversation.
+    #[prost(bool, tag = "1460")]
+    pub is_for_owner: bool,
+    /// The guest who has asked for the call, because a group has several.
+    #[prost(string, tag = "5")]
+    pub guest: ::prost::alloc::string::String,
 }
 impl ::prost::Name for TellOutcomeRequest {
     const NAME: &'static str = "TellOutcomeRequest";
@@ -6215,7 +6432,61 @@ impl ::prost::Name for TellOutcomeRequest {
 }
 /// Response of ModelEntryService.TellOutcome.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TellOutcomeResponse {}
+pub struct TellOutcomeResponse {
+    /// State of the model's answer to the note.
+    #[prost(enumeration = "tell_outcome_response::Answer", tag = "1460")]
+    pub answer: i32,
+}
+/// Nested message and enum types in `TellOutcomeResponse`.
+pub mod tell_outcome_response {
+    /// State of an answer on its way to the guest.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Answer {
+        /// The gateway or the node does not say.
+        Unspecified = 0,
+        /// The model or the chat service has yet to do its part.
+        Waiting = 1,
+        /// The chat service has accepted the answer.
+        Sent = 2,
+        /// The model has given no answer, or the gateway has given the answer up.
+        Failed = 3,
+    }
+    impl Answer {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "ANSWER_UNSPECIFIED",
+                Self::Waiting => "ANSWER_WAITING",
+                Self::Sent => "ANSWER_SENT",
+                Self::Failed => "ANSWER_FAILED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "ANSWER_UNSPECIFIED" => Some(Self::Unspecified),
+                "ANSWER_WAITING" => Some(Self::Waiting),
+                "ANSWER_SENT" => Some(Self::Sent),
+                "ANSWER_FAILED" => Some(Self::Failed),
+                _ => None,
+            }
+        }
+    }
+}
 impl ::prost::Name for TellOutcomeResponse {
     const NAME: &'static str = "TellOutcomeResponse";
     const PACKAGE: &'static str = "fleet.internal.host.v1";
@@ -6926,6 +7197,9 @@ pub struct RunAttemptRequest {
     /// True if the leader has filled the folder of the attempt.
     #[prost(bool, tag = "53")]
     pub is_filled: bool,
+    /// Key that encrypts the stored result; empty while a node could not read such a result.
+    #[prost(bytes = "vec", tag = "54")]
+    pub result_key: ::prost::alloc::vec::Vec<u8>,
 }
 impl ::prost::Name for RunAttemptRequest {
     const NAME: &'static str = "RunAttemptRequest";
@@ -10663,12 +10937,12 @@ impl ::prost::Name for GetSiteRequest {
     }
 }
 /// Response of SiteService.GetSite.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetSiteResponse {
     /// Name and perhaps port; empty if the cluster has no domain.
     #[prost(string, tag = "1")]
     pub host: ::prost::alloc::string::String,
-    /// True if the node may serve the domain. Otherwise the further fields are empty.
+    /// True if the node may serve the domain. Otherwise the fields 3 to 6 are empty.
     #[prost(bool, tag = "2")]
     pub may_serve: bool,
     /// True if the leader orders the certificate.
@@ -10683,6 +10957,9 @@ pub struct GetSiteResponse {
     /// See fleet.v1.Domain.
     #[prost(bool, tag = "6")]
     pub without_management: bool,
+    /// The host names of agents.
+    #[prost(message, repeated, tag = "7")]
+    pub host_names: ::prost::alloc::vec::Vec<ServedName>,
 }
 impl ::prost::Name for GetSiteResponse {
     const NAME: &'static str = "GetSiteResponse";
@@ -10692,6 +10969,29 @@ impl ::prost::Name for GetSiteResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.GetSiteResponse".into()
+    }
+}
+/// A host name of an agent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServedName {
+    /// The DNS name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The agent, as FLEET/AGENT.
+    #[prost(string, tag = "2")]
+    pub agent: ::prost::alloc::string::String,
+    /// The chain and its key; empty unless the name has one, and the node may serve the domain.
+    #[prost(string, tag = "3")]
+    pub certificate_pem: ::prost::alloc::string::String,
+}
+impl ::prost::Name for ServedName {
+    const NAME: &'static str = "ServedName";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.ServedName".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.ServedName".into()
     }
 }
 /// Request for SiteService.GetChallenge.
@@ -11635,6 +11935,9 @@ pub struct ReadArchiveRequest {
     /// True if the result must stay for now, even beyond its term, because a task waits for it.
     #[prost(bool, tag = "8")]
     pub is_needed: bool,
+    /// Key of a result that is encrypted; empty for inputs.
+    #[prost(bytes = "vec", tag = "9")]
+    pub result_key: ::prost::alloc::vec::Vec<u8>,
 }
 impl ::prost::Name for ReadArchiveRequest {
     const NAME: &'static str = "ReadArchiveRequest";
@@ -12547,6 +12850,8 @@ crate::codec::messages_of_calls!(
     ShutDownResponse,
     StoreRequestRequest,
     StoreRequestResponse,
+    SyncBuildsRequest,
+    SyncBuildsResponse,
     SyncHomesRequest,
     SyncHomesResponse,
     TailLogsRequest,

@@ -897,7 +897,7 @@ impl ::prost::Name for StoredCall {
 /// One encrypted part of the settings.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SiteRecord {
-    /// "domain", "certificate" or "provider".
+    /// "domain", "certificate" or "provider". Since rules 14 also "host", with a SiteCertificate.
     #[prost(string, tag = "1")]
     pub part: ::prost::alloc::string::String,
     /// A salt, and the encrypted SiteDomain, SiteCertificate or SiteProvider. Empty to remove it.
@@ -906,6 +906,9 @@ pub struct SiteRecord {
     /// Revision of the last change; 0 in a command.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
+    /// For "host": the first 8 bytes of the SHA-256 of an agent's host name.
+    #[prost(fixed64, tag = "4")]
+    pub number: u64,
 }
 impl ::prost::Name for SiteRecord {
     const NAME: &'static str = "SiteRecord";
@@ -2215,6 +2218,12 @@ pub struct AgentSpec {
         ::prost::alloc::string::String,
         u32,
     >,
+    /// Numbers of the ports that answer at DNS names, by name. Since rules 14.
+    #[prost(btree_map = "string, uint32", tag = "1940")]
+    pub host_names: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u32,
+    >,
     /// Numbers of the ports that other fleets may reach.
     #[prost(uint32, repeated, tag = "610")]
     pub open_ports: ::prost::alloc::vec::Vec<u32>,
@@ -2258,6 +2267,9 @@ pub struct AgentSpec {
     /// Command that prepares the agent.
     #[prost(message, optional, tag = "840")]
     pub setup: ::core::option::Option<Setup>,
+    /// Command that makes a read-only folder for the agent. Since rules 14.
+    #[prost(message, optional, tag = "841")]
+    pub build: ::core::option::Option<Build>,
 }
 impl ::prost::Name for AgentSpec {
     const NAME: &'static str = "AgentSpec";
@@ -2397,6 +2409,9 @@ pub struct BotChannel {
     /// The organisation that has the bot's app.
     #[prost(string, tag = "17")]
     pub tenant: ::prost::alloc::string::String,
+    /// Ids of group chats. Since rules 14.
+    #[prost(string, repeated, tag = "18")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for BotChannel {
     const NAME: &'static str = "BotChannel";
@@ -2846,7 +2861,7 @@ pub struct EventRecord {
     /// The kind of event, with its details.
     #[prost(
         oneof = "event_record::What",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 450, 1400, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 1300, 90, 210, 211, 212, 213, 214, 1320, 1330"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 450, 1400, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 1300, 90, 210, 211, 212, 213, 214, 1320, 1330, 1460, 1461, 1462"
     )]
     pub what: ::core::option::Option<event_record::What>,
 }
@@ -2970,6 +2985,15 @@ pub mod event_record {
         /// A stop of the agent needed SIGKILL. The value is the description. Since rules 13.
         #[prost(string, tag = "1330")]
         AgentKilled(::prost::alloc::string::String),
+        /// A caller has ordered the agent to start. Always true. Since rules 14.
+        #[prost(bool, tag = "1460")]
+        StartOrdered(bool),
+        /// A caller has ordered the agent to stop. Always true. Since rules 14.
+        #[prost(bool, tag = "1461")]
+        StopOrdered(bool),
+        /// A caller has ordered the agent to restart. Always true. Since rules 14.
+        #[prost(bool, tag = "1462")]
+        RestartOrdered(bool),
     }
 }
 impl ::prost::Name for EventRecord {
@@ -4343,6 +4367,9 @@ pub struct Bounds {
     /// Number of shares of the cluster's pools; 0 for one. Since rules 12.
     #[prost(uint32, tag = "1200")]
     pub shares: u32,
+    /// The host names that agents may have. Since rules 14.
+    #[prost(string, repeated, tag = "1940")]
+    pub host_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Bounds {
     const NAME: &'static str = "Bounds";
@@ -4665,6 +4692,29 @@ impl ::prost::Name for HostList {
         "/fleet.internal.storage.v1.HostList".into()
     }
 }
+/// Command that makes a read-only folder for an agent.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Build {
+    /// The command and its timeout.
+    #[prost(message, optional, tag = "1")]
+    pub step: ::core::option::Option<Setup>,
+    /// Paths of the files and folders that the command gets.
+    #[prost(string, repeated, tag = "2")]
+    pub inputs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the variables that the command gets.
+    #[prost(string, repeated, tag = "3")]
+    pub variables: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for Build {
+    const NAME: &'static str = "Build";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.Build".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.Build".into()
+    }
+}
 /// Command that prepares an agent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Setup {
@@ -4810,6 +4860,9 @@ pub struct Ban {
     /// Time at which the leader lifts the ban.
     #[prost(uint64, tag = "3")]
     pub until_ms: u64,
+    /// Uid of the agent that has failed on the node, and served elsewhere. Since rules 14.
+    #[prost(uint32, optional, tag = "1460")]
+    pub witness: ::core::option::Option<u32>,
 }
 impl ::prost::Name for Ban {
     const NAME: &'static str = "Ban";
@@ -4850,6 +4903,9 @@ pub struct Troubles {
     /// The nodes that have not kept up with the agent's HOME.
     #[prost(message, repeated, tag = "2")]
     pub setbacks: ::prost::alloc::vec::Vec<KeeperSetback>,
+    /// The agent's recent crashes. Since rules 14.
+    #[prost(message, optional, tag = "1460")]
+    pub crashes: ::core::option::Option<AgentCrashes>,
 }
 impl ::prost::Name for Troubles {
     const NAME: &'static str = "Troubles";
@@ -4859,6 +4915,41 @@ impl ::prost::Name for Troubles {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.storage.v1.Troubles".into()
+    }
+}
+/// Crashes of an agent that have followed each other within a day, on any node.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AgentCrashes {
+    /// Revision at which the agent got its definition.
+    #[prost(uint64, tag = "1")]
+    pub definition: u64,
+    /// Number of restarts that the owner of the agent had requested.
+    #[prost(uint64, tag = "2")]
+    pub restarts: u64,
+    /// Number of the crashes.
+    #[prost(uint32, tag = "3")]
+    pub count: u32,
+    /// Time of the first crash, in milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub first_ms: u64,
+    /// Time of the latest crash.
+    #[prost(uint64, tag = "5")]
+    pub last_ms: u64,
+    /// Longest time between two of the crashes.
+    #[prost(uint64, tag = "6")]
+    pub longest_gap_ms: u64,
+    /// True if the agent has since proved itself on another node.
+    #[prost(bool, tag = "7")]
+    pub is_cured: bool,
+}
+impl ::prost::Name for AgentCrashes {
+    const NAME: &'static str = "AgentCrashes";
+    const PACKAGE: &'static str = "fleet.internal.storage.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.storage.v1.AgentCrashes".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.storage.v1.AgentCrashes".into()
     }
 }
 /// The failure of one definition of an agent, from node to node.
@@ -4885,6 +4976,9 @@ pub struct AgentFailure {
     /// The moves after which the agent has not served yet.
     #[prost(message, optional, tag = "7")]
     pub search: ::core::option::Option<NodeSearch>,
+    /// Longest of the recent runs that have ended in a failure. Since rules 14.
+    #[prost(uint64, tag = "1460")]
+    pub ran_ms: u64,
 }
 impl ::prost::Name for AgentFailure {
     const NAME: &'static str = "AgentFailure";

@@ -26,7 +26,8 @@ pub struct ModelRoute {
     #[prost(string, repeated, tag = "10")]
     pub fallback: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Longest wait for the first output before a node tries a fallback, at most 600 seconds.
-    /// 0 stands for 60 seconds in a stream, and otherwise for 300.
+    /// 0 stands for 60 seconds in a stream, and otherwise for 300, or 120 for a bot with guests.
+    /// The last target of such a bot has this time, too, but at least 120 seconds.
     #[prost(uint32, tag = "11")]
     pub timeout_seconds: u32,
     /// Models that agents may name, at most 64. A final "\*" matches any ending. Empty for all.
@@ -1623,6 +1624,10 @@ pub struct FleetBounds {
     /// may take. Default: 1.
     #[prost(uint32, tag = "1200")]
     pub shares: u32,
+    /// The names that agents may have in `host_names`, at most 64. Default: none. Only the bounds of a
+    /// provisioner may have "\*.example.com", which stands for all names below that domain.
+    #[prost(string, repeated, tag = "1940")]
+    pub host_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for FleetBounds {
     const NAME: &'static str = "FleetBounds";
@@ -2554,8 +2559,7 @@ pub struct Bot {
     /// True if the bot searches the files of BotService.
     #[prost(bool, tag = "13")]
     pub knowledge: bool,
-    /// True if the bot can call its owner. The owner then also hears of guests who wait in a takeover,
-    /// and the bot answers a message that is open at a hand-back.
+    /// True if the bot can call its owner. The owner then also hears of guests who wait in a takeover.
     #[prost(bool, tag = "14")]
     pub call_person: bool,
     /// Text that each guest reads before the first answer: at most 1000 bytes. Empty for none.
@@ -2690,6 +2694,10 @@ pub struct BotChannel {
     /// Id of the Microsoft Entra tenant that has the bot's app, for Teams.
     #[prost(string, tag = "17")]
     pub tenant: ::prost::alloc::string::String,
+    /// Ids of the group chats in which the bot answers every member who addresses it, at most 256. For
+    /// Telegram, Slack, Discord and Matrix. The bot then ignores all other groups of this service.
+    #[prost(string, repeated, tag = "18")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for BotChannel {
     const NAME: &'static str = "BotChannel";
@@ -4822,9 +4830,9 @@ pub struct Agent {
     /// only.
     #[prost(bool, tag = "150")]
     pub has_no_probe: bool,
-    /// Sum of the timeout of the agent's setup, the start timeout that its probe states, and twice the
-    /// time that the agent states for its stop, in seconds. Changes and waits go on for so much longer
-    /// without progress. Output only.
+    /// Sum of the timeouts of the agent's build and setup, the start timeout that its probe states, and
+    /// twice the time that the agent states for its stop, in seconds. Changes and waits go on for so
+    /// much longer without progress. Output only.
     #[prost(uint64, tag = "840")]
     pub extra_start_seconds: u64,
     /// The variables, secrets and files that the agent has from its fleet now. Absent in lists and
@@ -5924,6 +5932,16 @@ pub struct AgentSpec {
         ::prost::alloc::string::String,
         u32,
     >,
+    /// DNS names at which the cluster serves the agent over HTTPS: the number of the port that
+    /// answers, by name. At most 16, in lower case, like "app.example.com".
+    ///
+    /// Every path of that port is then public. The cluster needs a domain, and orders a certificate for
+    /// each name. No two agents have the same name. A change needs no restart.
+    #[prost(btree_map = "string, uint32", tag = "1940")]
+    pub host_names: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u32,
+    >,
     /// Ports that agents of other fleets on the same node may reach, by their numbers within the
     /// agent's block: 0 is the first port. A change needs no restart.
     #[prost(uint32, repeated, tag = "610")]
@@ -5987,6 +6005,10 @@ pub struct AgentSpec {
     /// Command that prepares the agent before it starts. A change restarts the agent.
     #[prost(message, optional, tag = "840")]
     pub setup: ::core::option::Option<Setup>,
+    /// Command that makes a read-only folder for the agent, such as its libraries. A change restarts
+    /// the agent once the new folder exists.
+    #[prost(message, optional, tag = "841")]
+    pub build: ::core::option::Option<Build>,
 }
 /// Nested message and enum types in `AgentSpec`.
 pub mod agent_spec {
@@ -7089,8 +7111,8 @@ pub struct NodeVerdict {
     /// Stable code of the assessment.
     ///
     /// PLACED: the agent is on this node. SUITS: the node is eligible. Otherwise the first obstacle:
-    /// NOT_UP, NOT_OPEN, NO_RUNTIME, NO_LABELS, OLD_RUNTIME, NO_VERSION, UNFIT, SICK, NOT_APART,
-    /// NO_MEMORY, NO_CPU or NO_PORTS.
+    /// NOT_UP, NOT_OPEN, NO_RUNTIME, NO_LABELS, OLD_RUNTIME, NO_VERSION, UNFIT, NO_SANDBOX, SICK,
+    /// NOT_APART, NO_MEMORY, NO_CPU or NO_PORTS.
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
     /// Description with every obstacle, in words.
@@ -7323,6 +7345,38 @@ impl ::prost::Name for Setup {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.Setup".into()
+    }
+}
+/// Command that fills the folder FLEET_BUILD_DIR, which is read-only afterwards.
+///
+/// The command runs with the agent's limits and network, and sees only the inputs that it states. It
+/// runs while the previous version serves, and its failure stops a change. Agents of one fleet share
+/// the result of equal builds, and their next nodes get it ahead of time.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct Build {
+    /// Lines for `/bin/sh -e`, at most 4096 bytes. Required.
+    #[prost(string, tag = "1")]
+    pub command: ::prost::alloc::string::String,
+    /// Longest run time, in seconds: at most 21600, or 0 for 1800.
+    #[prost(uint32, tag = "2")]
+    pub timeout_seconds: u32,
+    /// Paths of the files and folders that the command gets, among those of the agent and its fleet.
+    /// At most 64.
+    #[prost(string, repeated, tag = "3")]
+    pub inputs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Names of the agent's variables that the command gets, also of `secret_environment`. At most 64.
+    #[prost(string, repeated, tag = "4")]
+    pub variables: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for Build {
+    const NAME: &'static str = "Build";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Build".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Build".into()
     }
 }
 /// Generated client implementations.
@@ -9046,10 +9100,11 @@ pub struct BackupTarget {
     /// "s3:<https://host/bucket/prefix".> A folder must exist, and all nodes must share it.
     #[prost(string, tag = "1")]
     pub location: ::prost::alloc::string::String,
-    /// Time between two backups, in seconds: 60 to 604800. 0 stands for 3600.
+    /// Time between two backups, in seconds: 60 to 604800. 0 keeps the time, which is 3600 at first.
     #[prost(uint32, tag = "2")]
     pub interval_seconds: u32,
-    /// Backups that stay. If absent: the last 3, 24 hourly, 7 daily and 8 weekly ones.
+    /// Backups that stay. Absent to keep the rule, at first the last 3, 24 hourly, 7 daily and 8
+    /// weekly ones.
     #[prost(message, optional, tag = "3")]
     pub retention: ::core::option::Option<BackupRetention>,
 }
@@ -9257,7 +9312,7 @@ impl ::prost::Name for Backup {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct SetBackupTargetRequest {
-    /// The new target. It replaces the present one as a whole. Required.
+    /// The new target. Required.
     #[prost(message, optional, tag = "1")]
     pub target: ::core::option::Option<BackupTarget>,
     /// The secrets that open the target.
@@ -9266,6 +9321,11 @@ pub struct SetBackupTargetRequest {
     /// Idempotency key; see ConfirmBackupRequest.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
+    /// Accepts a folder on the system disk of a voter, or on the disk of its HOMEs.
+    ///
+    /// Such a folder is otherwise refused, because the backups would be lost together with the node.
+    #[prost(bool, tag = "4")]
+    pub allow_own_disk: bool,
 }
 impl ::prost::Name for SetBackupTargetRequest {
     const NAME: &'static str = "SetBackupTargetRequest";
@@ -12815,6 +12875,190 @@ impl ::prost::Name for AgentLoss {
         "/fleet.v1.AgentLoss".into()
     }
 }
+/// Request for NodeService.GetLastLoss.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetLastLossRequest {
+    /// Resource name of the node: "nodes/{node}", with the node's number or name. Required.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// If true, the response has the numbers without `agents`.
+    #[prost(bool, tag = "2")]
+    pub only_counts: bool,
+}
+impl ::prost::Name for GetLastLossRequest {
+    const NAME: &'static str = "GetLastLossRequest";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetLastLossRequest".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetLastLossRequest".into()
+    }
+}
+/// Response of NodeService.GetLastLoss.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct GetLastLossResponse {
+    /// The loss. Absent if the stored events have no loss of this node with agents.
+    #[prost(message, optional, tag = "1")]
+    pub loss: ::core::option::Option<NodeLoss>,
+}
+impl ::prost::Name for GetLastLossResponse {
+    const NAME: &'static str = "GetLastLossResponse";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.GetLastLossResponse".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.GetLastLossResponse".into()
+    }
+}
+/// The loss of a node, and the present state of the agents that it had. The server sets all fields.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct NodeLoss {
+    /// Time at which the leader fenced the node.
+    #[prost(message, optional, tag = "1")]
+    pub fence_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// True if the node has not returned since.
+    #[prost(bool, tag = "2")]
+    pub is_current: bool,
+    /// Number of agents that the node had: the sum of `agents_by_state` and `forgotten_count`.
+    #[prost(uint32, tag = "3")]
+    pub agent_count: u32,
+    /// Numbers of agents by the name of their LostAgent.State.
+    #[prost(btree_map = "string, uint32", tag = "4")]
+    pub agents_by_state: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u32,
+    >,
+    /// Number of agents whose events the cluster has dropped, or has erased with their fleet.
+    #[prost(uint32, tag = "5")]
+    pub forgotten_count: u32,
+    /// These numbers as a sentence.
+    #[prost(string, tag = "6")]
+    pub summary: ::prost::alloc::string::String,
+    /// The agents, sorted by state and name.
+    #[prost(message, repeated, tag = "7")]
+    pub agents: ::prost::alloc::vec::Vec<LostAgent>,
+}
+impl ::prost::Name for NodeLoss {
+    const NAME: &'static str = "NodeLoss";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.NodeLoss".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.NodeLoss".into()
+    }
+}
+/// An agent of a lost node. The server sets all fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct LostAgent {
+    /// Resource name of the agent: "fleets/{fleet}/agents/{agent}".
+    #[prost(string, tag = "1")]
+    pub agent: ::prost::alloc::string::String,
+    /// Present state of the agent.
+    #[prost(enumeration = "lost_agent::State", tag = "2")]
+    pub state: i32,
+    /// Reason why an agent that should run does not serve, in words.
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+    /// The agent's first node after the loss: "nodes/{number}". Empty if it has got none.
+    #[prost(string, tag = "4")]
+    pub node: ::prost::alloc::string::String,
+    /// Name that the operator gave that node.
+    #[prost(string, tag = "5")]
+    pub node_display_name: ::prost::alloc::string::String,
+    /// Time at which the agent was placed on that node.
+    #[prost(message, optional, tag = "6")]
+    pub place_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// Time at which the agent first served on that node. Absent if it has not, or if it left that
+    /// node before the present leader was elected.
+    #[prost(message, optional, tag = "7")]
+    pub serve_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// True if the agent may have served before `serve_time`, because an earlier leader placed it. The
+    /// time is then the beginning of the service that the present leader found.
+    #[prost(bool, tag = "8")]
+    pub may_have_served_earlier: bool,
+    /// Name of the agent's present node, if the agent has moved again. Otherwise empty.
+    #[prost(string, tag = "9")]
+    pub later_node_display_name: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `LostAgent`.
+pub mod lost_agent {
+    /// Present state of an agent of a lost node, the most urgent first.
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum State {
+        /// Not set.
+        Unspecified = 0,
+        /// The agent should run, and has no node.
+        Waiting = 1,
+        /// The agent is sticky or pinned, and is still placed on the lost node.
+        Staying = 2,
+        /// The agent has a node, and does not serve.
+        NotServing = 3,
+        /// The agent serves.
+        Serving = 4,
+        /// The agent is not to run.
+        Stopped = 5,
+        /// The agent was deleted.
+        Deleted = 6,
+    }
+    impl State {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STATE_UNSPECIFIED",
+                Self::Waiting => "STATE_WAITING",
+                Self::Staying => "STATE_STAYING",
+                Self::NotServing => "STATE_NOT_SERVING",
+                Self::Serving => "STATE_SERVING",
+                Self::Stopped => "STATE_STOPPED",
+                Self::Deleted => "STATE_DELETED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STATE_UNSPECIFIED" => Some(Self::Unspecified),
+                "STATE_WAITING" => Some(Self::Waiting),
+                "STATE_STAYING" => Some(Self::Staying),
+                "STATE_NOT_SERVING" => Some(Self::NotServing),
+                "STATE_SERVING" => Some(Self::Serving),
+                "STATE_STOPPED" => Some(Self::Stopped),
+                "STATE_DELETED" => Some(Self::Deleted),
+                _ => None,
+            }
+        }
+    }
+}
+impl ::prost::Name for LostAgent {
+    const NAME: &'static str = "LostAgent";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.LostAgent".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.LostAgent".into()
+    }
+}
 /// Request for NodeService.ListNodePorts.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
@@ -13450,6 +13694,35 @@ pub mod node_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
+        /// Returns the latest loss of a node that had agents: where each agent went, and when it served
+        /// again.
+        ///
+        /// With tens of thousands of agents, the response can exceed 4 MiB.
+        pub async fn get_last_loss(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetLastLossRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetLastLossResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/fleet.v1.NodeService/GetLastLoss",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("fleet.v1.NodeService", "GetLastLoss"));
+            let req = req.map(crate::codec::AnyMessage::new);
+            crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
+        }
         /// Lengthens the leases of a node, so that its agents keep running while its daemon is stopped.
         ///
         /// If the node is lost during that time, its agents are placed on other nodes correspondingly
@@ -13619,6 +13892,17 @@ pub mod node_service_server {
             request: tonic::Request<super::PlanNodeLossRequest>,
         ) -> std::result::Result<
             tonic::Response<super::PlanNodeLossResponse>,
+            tonic::Status,
+        >;
+        /// Returns the latest loss of a node that had agents: where each agent went, and when it served
+        /// again.
+        ///
+        /// With tens of thousands of agents, the response can exceed 4 MiB.
+        async fn get_last_loss(
+            &self,
+            request: tonic::Request<super::GetLastLossRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetLastLossResponse>,
             tonic::Status,
         >;
         /// Lengthens the leases of a node, so that its agents keep running while its daemon is stopped.
@@ -14218,6 +14502,51 @@ pub mod node_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/fleet.v1.NodeService/GetLastLoss" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetLastLossSvc<T: NodeService>(pub Arc<T>);
+                    impl<
+                        T: NodeService,
+                    > tonic::server::UnaryService<super::GetLastLossRequest>
+                    for GetLastLossSvc<T> {
+                        type Response = super::GetLastLossResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetLastLossRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as NodeService>::get_last_loss(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetLastLossSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::codec::AnyMethod::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/fleet.v1.NodeService/HoldNode" => {
                     #[allow(non_camel_case_types)]
                     struct HoldNodeSvc<T: NodeService>(pub Arc<T>);
@@ -14473,9 +14802,14 @@ pub struct Task {
     /// no `text`, and stays in STATE_WAITING until it ends.
     #[prost(string, tag = "1342")]
     pub tool: ::prost::alloc::string::String,
-    /// That call. Needs the right "approve" or "conversations". Lists have it with `needs_approval`.
+    /// That call. Needs the right "approve" or "conversations". Lists have it with `needs_approval`
+    /// or `decided`.
     #[prost(message, optional, tag = "1343")]
     pub tool_call: ::core::option::Option<ToolCall>,
+    /// Resource name of the guest's latest earlier call with the same tool and arguments that was
+    /// approved, and was or may have been done. Empty for none, and whenever `tool_call` is absent.
+    #[prost(string, tag = "1460")]
+    pub equal_task: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `Task`.
 pub mod task {
@@ -14497,11 +14831,12 @@ pub mod task {
         Unspecified = 0,
         /// The cluster tries for up to an hour.
         Waiting = 1,
-        /// The notifier or the bot's outbox has the result.
+        /// The notifier or the bot's outbox has the result. For a call of a tool, the chat service has
+        /// accepted the bot's words to the guest.
         Sent = 2,
         /// The task had nothing to say.
         Nothing = 3,
-        /// The cluster has given up.
+        /// The cluster has given up. For a call of a tool, the owner must tell the guest.
         Failed = 4,
     }
     impl Told {
@@ -14633,7 +14968,7 @@ pub mod task {
         GuestGone = 62,
         /// The tool has reported an error, which `result` has.
         ToolFailed = 63,
-        /// The tool's server may have got the call, and has not answered.
+        /// The tool's server may have acted on the call, and has not reported a success.
         OutcomeUnknown = 64,
     }
     impl Reason {
@@ -14935,6 +15270,10 @@ pub struct ListTasksRequest {
     /// If true, lists only the tasks with REASON_NEEDS_APPROVAL, at most 50 in a page.
     #[prost(bool, tag = "1340")]
     pub needs_approval: bool,
+    /// If true, lists only the tasks that were held, and are approved, declined or over by now. A page
+    /// has at most 50. Excludes `needs_approval`.
+    #[prost(bool, tag = "1460")]
+    pub decided: bool,
 }
 impl ::prost::Name for ListTasksRequest {
     const NAME: &'static str = "ListTasksRequest";
@@ -17062,6 +17401,7 @@ pub struct ConnectionStart {
     /// the outside, and refuses other paths with PATH_NOT_PUBLIC. `port_offset` must be 0.
     ///
     /// With the prefix "ws:", as in "ws:/live", the node looks the path up in `public_sockets` instead.
+    /// "host:NAME" and "ws:host:NAME" name one of the agent's `host_names`.
     #[prost(string, tag = "3")]
     pub public_path: ::prost::alloc::string::String,
     /// If true, an agent that has not passed its probe since its start is refused with AGENT_AWAY,
@@ -17314,6 +17654,7 @@ pub struct SendMessageRequest {
     /// Name of the conversation: at most 128 letters, digits, "-", "\_", ":" and ".".
     ///
     /// Messages with the same name continue one conversation. Default: the agent's main conversation.
+    /// In the conversation "test-guest.NAME", the servers of a bot's tools see the guest "test:NAME".
     #[prost(string, tag = "3")]
     pub session: ::prost::alloc::string::String,
     /// Name of the agent within a runtime that runs several agents in one process. Default: the first
@@ -23618,17 +23959,17 @@ pub mod cluster_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// The chat of one guest with a bot.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+/// The chat of one guest, or of one group, with a bot.
+#[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct Conversation {
     /// Identifies the conversation within its agent. The runtime chooses the form.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// The channel and the guest's id there, such as "telegram:4711".
+    /// The channel and the guest's id there, such as "telegram:4711". Empty for a group.
     #[prost(string, tag = "2")]
     pub guest: ::prost::alloc::string::String,
-    /// Name that the guest has chosen; empty if it is unknown.
+    /// Name that the guest has chosen, or the title of a group; empty if it is unknown.
     #[prost(string, tag = "3")]
     pub guest_name: ::prost::alloc::string::String,
     /// The chat service, or "api" for messages that came through the cluster.
@@ -23661,6 +24002,16 @@ pub struct Conversation {
     /// The other ids of this guest; see `Bot.link_guests`.
     #[prost(string, repeated, tag = "13")]
     pub linked_guests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The writer of `preview`; unspecified if the runtime does not tell.
+    #[prost(enumeration = "conversation_message::Author", tag = "14")]
+    pub preview_author: i32,
+    /// True for a group of `BotChannel.groups`.
+    #[prost(bool, tag = "15")]
+    pub is_group: bool,
+    /// The 200 members of a group who have last addressed the bot, the latest first. Only
+    /// GetConversation fills this list.
+    #[prost(message, repeated, tag = "16")]
+    pub speakers: ::prost::alloc::vec::Vec<Speaker>,
 }
 impl ::prost::Name for Conversation {
     const NAME: &'static str = "Conversation";
@@ -23670,6 +24021,30 @@ impl ::prost::Name for Conversation {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.Conversation".into()
+    }
+}
+/// A member of a group who has addressed the bot.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct Speaker {
+    /// The channel and the member's id there, as in `Conversation.guest`.
+    #[prost(string, tag = "1")]
+    pub guest: ::prost::alloc::string::String,
+    /// Name that the member has chosen; empty if it is unknown.
+    #[prost(string, tag = "2")]
+    pub guest_name: ::prost::alloc::string::String,
+    /// True if the member is blocked.
+    #[prost(bool, tag = "3")]
+    pub blocked: bool,
+}
+impl ::prost::Name for Speaker {
+    const NAME: &'static str = "Speaker";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.Speaker".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.Speaker".into()
     }
 }
 /// One message of a conversation.
@@ -23697,6 +24072,12 @@ pub struct ConversationMessage {
     /// Files that the guest has sent.
     #[prost(message, repeated, tag = "7")]
     pub files: ::prost::alloc::vec::Vec<ConversationFile>,
+    /// In a group: the member who has written the message, or whom the bot answers. Otherwise empty.
+    #[prost(string, tag = "8")]
+    pub guest: ::prost::alloc::string::String,
+    /// Name that this member has chosen; empty if it is unknown.
+    #[prost(string, tag = "9")]
+    pub guest_name: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `ConversationMessage`.
 pub mod conversation_message {
@@ -23904,7 +24285,8 @@ pub struct ListConversationsRequest {
     /// The agent: "fleets/{fleet}/agents/{agent}".
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Leaves out the conversations of other guests; empty for all guests.
+    /// Keeps only the conversations of this guest, and the groups in which this guest has addressed
+    /// the bot; empty for all guests.
     #[prost(string, tag = "2")]
     pub guest: ::prost::alloc::string::String,
     /// `next_page_token` of the previous response; empty for the first page.
@@ -24009,7 +24391,8 @@ pub struct ExportConversationsRequest {
     /// The agent: "fleets/{fleet}/agents/{agent}".
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Keeps only the conversations of this guest and of the linked ids; empty for all guests.
+    /// Keeps only the conversations of this guest and of the linked ids, and their turns in groups;
+    /// empty for all guests.
     #[prost(string, tag = "2")]
     pub guest: ::prost::alloc::string::String,
     /// `next_page_token` of the previous response; empty for the first page.
@@ -24815,8 +25198,8 @@ pub mod conversation_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Ends a takeover, and the guest's wait for a person. The bot answers from the guest's next
-        /// message on; with `Bot.call_person`, it also answers a message that is still open.
+        /// Ends a takeover, and the guest's wait for a person. The bot answers a message that is still
+        /// open, and all later ones.
         pub async fn hand_back_conversation(
             &mut self,
             request: impl tonic::IntoRequest<super::HandBackConversationRequest>,
@@ -24899,7 +25282,8 @@ pub mod conversation_service_client {
             let req = req.map(crate::codec::AnyMessage::new);
             crate::codec::decode_response(self.inner.unary(req, path, codec).await?)
         }
-        /// Deletes a guest's conversations, files and admission from HOME and its copy. A block stays.
+        /// Deletes a guest's conversations, files and admission from HOME and its copy, and the guest's
+        /// turns from groups. A block stays.
         pub async fn erase_guest(
             &mut self,
             request: impl tonic::IntoRequest<super::EraseGuestRequest>,
@@ -25051,8 +25435,8 @@ pub mod conversation_service_server {
             tonic::Response<super::SayInConversationResponse>,
             tonic::Status,
         >;
-        /// Ends a takeover, and the guest's wait for a person. The bot answers from the guest's next
-        /// message on; with `Bot.call_person`, it also answers a message that is still open.
+        /// Ends a takeover, and the guest's wait for a person. The bot answers a message that is still
+        /// open, and all later ones.
         async fn hand_back_conversation(
             &self,
             request: tonic::Request<super::HandBackConversationRequest>,
@@ -25076,7 +25460,8 @@ pub mod conversation_service_server {
             tonic::Response<super::UnblockGuestResponse>,
             tonic::Status,
         >;
-        /// Deletes a guest's conversations, files and admission from HOME and its copy. A block stays.
+        /// Deletes a guest's conversations, files and admission from HOME and its copy, and the guest's
+        /// turns from groups. A block stays.
         async fn erase_guest(
             &self,
             request: tonic::Request<super::EraseGuestRequest>,
@@ -25855,6 +26240,7 @@ pub struct SetDomainRequest {
     #[prost(message, optional, tag = "1")]
     pub domain: ::core::option::Option<Domain>,
     /// If true, the leader orders a certificate with a new key although the present one is valid.
+    /// So it does for each host name of an agent. Each call lets the leader repeat failed orders.
     #[prost(bool, tag = "2")]
     pub renew: bool,
     /// Idempotency key.
@@ -25900,7 +26286,7 @@ impl ::prost::Name for GetDomainRequest {
     }
 }
 /// Response of DomainService.GetDomain.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct GetDomainResponse {
     /// The settings. Absent if the cluster has no domain.
@@ -25922,6 +26308,9 @@ pub struct GetDomainResponse {
     /// The login provider, without its secret. Absent if there is none.
     #[prost(message, optional, tag = "6")]
     pub login_provider: ::core::option::Option<LoginProvider>,
+    /// The host names of agents, sorted. At most 512.
+    #[prost(message, repeated, tag = "7")]
+    pub host_names: ::prost::alloc::vec::Vec<HostNameStatus>,
 }
 impl ::prost::Name for GetDomainResponse {
     const NAME: &'static str = "GetDomainResponse";
@@ -25931,6 +26320,36 @@ impl ::prost::Name for GetDomainResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.v1.GetDomainResponse".into()
+    }
+}
+/// A name of `AgentSpec.host_names`, and the state of its certificate.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(prost_path = "crate::map_values")]
+pub struct HostNameStatus {
+    /// The DNS name.
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    /// Resource name of the agent.
+    #[prost(string, tag = "2")]
+    pub agent: ::prost::alloc::string::String,
+    /// End of the certificate. Absent while the cluster has none for this name.
+    #[prost(message, optional, tag = "3")]
+    pub expire_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// True while an order is due or under way.
+    #[prost(bool, tag = "4")]
+    pub ordering: bool,
+    /// As in GetDomainResponse. Also set while the cluster has no domain.
+    #[prost(string, tag = "5")]
+    pub failure: ::prost::alloc::string::String,
+}
+impl ::prost::Name for HostNameStatus {
+    const NAME: &'static str = "HostNameStatus";
+    const PACKAGE: &'static str = "fleet.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.v1.HostNameStatus".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.v1.HostNameStatus".into()
     }
 }
 /// Request for DomainService.SetLoginProvider.
@@ -26525,7 +26944,7 @@ pub struct Event {
     ///
     /// One of AGENT_PLACED, AGENT_PENDING, AGENT_EVICTED, AGENT_KEPT, AGENT_DELETED, HOME_LEFT_BEHIND,
     /// HOME_COPY_USED, HOME_ACCEPTED, HOME_LOST, HOME_WRITES_FOUND,
-    /// AGENT_CHANGED, CHANGE_STOPPED, AGENT_RUNS_TWICE, AGENT_KILLED,
+    /// AGENT_CHANGED, CHANGE_STOPPED, AGENT_RUNS_TWICE, AGENT_KILLED, AGENT_ORDERED,
     /// AGENT_RESTARTED, AGENT_PARKED, AGENT_ENDED, MAJORITY_LOST, NODE_ADMITTED,
     /// NODE_REGISTERED, NODE_FENCED, NODE_SCHEDULING, NODE_REMOVED, NODE_HELD, HOLD_ENDED,
     /// CONDITION_BEGAN, CONDITION_ENDED, NODE_PROBATION,
@@ -27232,7 +27651,7 @@ impl ::prost::Name for EndCertificatesRequest {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(prost_path = "crate::map_values")]
 pub struct EndCertificatesResponse {
-    /// Ways that remain open to root on a worker, in words.
+    /// Always empty.
     #[prost(string, repeated, tag = "1")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -27622,8 +28041,7 @@ pub mod grant_service_client {
         }
         /// Refuses the certificates of operators from now on, for good. Needs the role admin.
         ///
-        /// Workers can then speak only for themselves and their agents. The caller must not use such a
-        /// certificate for this call.
+        /// The caller must not use such a certificate for this call.
         pub async fn end_certificates(
             &mut self,
             request: impl tonic::IntoRequest<super::EndCertificatesRequest>,
@@ -27740,8 +28158,7 @@ pub mod grant_service_server {
         >;
         /// Refuses the certificates of operators from now on, for good. Needs the role admin.
         ///
-        /// Workers can then speak only for themselves and their agents. The caller must not use such a
-        /// certificate for this call.
+        /// The caller must not use such a certificate for this call.
         async fn end_certificates(
             &self,
             request: tonic::Request<super::EndCertificatesRequest>,
@@ -31701,6 +32118,9 @@ pub struct SetSecretRequest {
     /// tenth of the fleet.
     #[prost(uint32, tag = "150")]
     pub at_once: u32,
+    /// True to replace a secret of a route even if the provider refuses the new value.
+    #[prost(bool, tag = "151")]
+    pub allow_refused_key: bool,
 }
 impl ::prost::Name for SetSecretRequest {
     const NAME: &'static str = "SetSecretRequest";
@@ -31725,7 +32145,7 @@ pub struct SetSecretResponse {
     #[prost(bool, tag = "90")]
     pub unchanged: bool,
     /// Results of the trial calls through the routes that use the secret, by route. The call waits up
-    /// to 3 seconds for them, and stores the value whatever they are.
+    /// to 3 seconds for them.
     #[prost(btree_map = "string, message", tag = "91")]
     pub route_trials: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -31980,6 +32400,10 @@ pub mod secret_service_client {
         ///
         /// Send this call to a voter, because TLS ends at the node that receives it. A worker refuses the
         /// call with the reason VOTER_NEEDED, and names the voters. The fleet need not exist yet.
+        ///
+        /// Before a value replaces a secret of a model route, a node tries it at the route's provider. If
+        /// the provider refuses it within 3 seconds, the call fails with the reason KEY_REFUSED, and the
+        /// present value stays. An outage of the provider does not stop the call.
         pub async fn set_secret(
             &mut self,
             request: impl tonic::IntoRequest<super::SetSecretRequest>,
@@ -32105,6 +32529,10 @@ pub mod secret_service_server {
         ///
         /// Send this call to a voter, because TLS ends at the node that receives it. A worker refuses the
         /// call with the reason VOTER_NEEDED, and names the voters. The fleet need not exist yet.
+        ///
+        /// Before a value replaces a secret of a model route, a node tries it at the route's provider. If
+        /// the provider refuses it within 3 seconds, the call fails with the reason KEY_REFUSED, and the
+        /// present value stays. An outage of the provider does not stop the call.
         async fn set_secret(
             &self,
             request: tonic::Request<super::SetSecretRequest>,
@@ -35812,6 +36240,8 @@ crate::codec::messages_of_calls!(
     GetFleetResponse,
     GetImportRulesRequest,
     GetImportRulesResponse,
+    GetLastLossRequest,
+    GetLastLossResponse,
     GetNodeRequest,
     GetNodeResponse,
     GetTaskLogRequest,

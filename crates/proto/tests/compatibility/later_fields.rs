@@ -19,7 +19,10 @@ use super::{RELEASED, filled, pool};
 const KEEPING: [&str; 4] = ["UpdateAgent", "UpdateFleet", "UpdateFleetAndAgents", "SetSchedule"];
 
 /// Later fields of other replacing calls, whose absence erases nothing.
-const HARMLESS: [&str; 0] = [];
+const HARMLESS: [&str; 2] = [
+    "fleet.v1.SetBackupTargetRequest.allow_own_disk",
+    "fleet.v1.SetSecretRequest.allow_refused_key",
+];
 
 /// Returns the fields of a message at every depth, by their full names.
 fn fields_of(pool: &DescriptorPool, message: &str) -> BTreeMap<String, FieldDescriptor> {
@@ -39,8 +42,12 @@ fn fields_of(pool: &DescriptorPool, message: &str) -> BTreeMap<String, FieldDesc
 
 /// Returns the fields of a message at every depth that the release lacks.
 fn later_fields_of(message: &str) -> Vec<String> {
-    let known = fields_of(&pool(RELEASED), message);
-    fields_of(&pool(DESCRIPTORS), message)
+    let released: DescriptorPool = pool(RELEASED);
+    let known = fields_of(&released, message);
+    let mut present = fields_of(&pool(DESCRIPTORS), message);
+    // A later message is kept whole, with the later field that holds it.
+    present.retain(|_, it| released.get_message_by_name(it.parent_message().full_name()).is_some());
+    present
         .into_keys()
         // Only the server sets the id.
         .filter(|it| !known.contains_key(it) && it != "fleet.v1.Fleet.unique_id")

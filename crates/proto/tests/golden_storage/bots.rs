@@ -1,7 +1,7 @@
 //! An example of bots with each audience.
 
 use fleet_core::{
-    Admission, AgentDraft, AgentSpec, CreateAgents, Desired, Operation,
+    Admission, AgentDraft, AgentSpec, CreateAgents, Desired, Operation, PendingReason, Record,
     model::{Audience, Bot, BotChannel, BotTest, BotTools},
 };
 
@@ -114,6 +114,14 @@ pub fn texting() -> Operation {
     Operation::CreateAgents(CreateAgents { fleet, agents: vec![draft], admission })
 }
 
+/// Creates a bot that takes part in a group chat.
+pub fn in_groups() -> Operation {
+    let mut draft = draft(Audience::Everyone);
+    draft.spec.bot.as_mut().unwrap().channels[0].1.groups = vec!["C1".into()];
+    let (fleet, admission) = (agent().fleet, Admission::Unchecked);
+    Operation::CreateAgents(CreateAgents { fleet, agents: vec![draft], admission })
+}
+
 /// Creates a bot with tools and tests.
 pub fn supporting() -> Operation {
     let mut draft = draft(Audience::Everyone);
@@ -138,4 +146,13 @@ pub fn supporting() -> Operation {
     bot.tests = vec![BotTest { message: "Tea?".into(), contains, lacks, calls, never_calls }];
     let admission = Admission::Unchecked;
     Operation::CreateAgents(CreateAgents { fleet: agent().fleet, agents: vec![draft], admission })
+}
+
+/// Returns an agent that waits for a node that can confine its sandbox.
+pub fn without_sandbox() -> Option<Record> {
+    super::records().into_iter().find_map(|record| {
+        let Record::Agent(mut agent) = record else { return None };
+        let former = agent.pending.replace(PendingReason::NoSandbox);
+        (former == Some(PendingReason::NoVersion)).then_some(Record::Agent(agent))
+    })
 }

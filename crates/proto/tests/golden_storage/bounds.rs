@@ -48,6 +48,7 @@ pub fn operations() -> Vec<Op> {
         network,
         allowed_hosts: None,
         waiting_tasks: 6,
+        host_names: Vec::new(),
     };
     let defaults = AgentDefaults {
         network,

@@ -1,5 +1,6 @@
 //! Examples of apply rules 12: uncopied and lost writes, bans, and tries of parked agents.
 //! The claims with parts, the lists of keepers, the troubles and shrinking groups are of rules 13.
+//! The crashes, the lengths of runs and the witnesses of bans are of rules 14.
 
 use fleet_core::{
     Cause, ConfirmStopped, DeleteAgents, EvictAgents, HomePlan, HomeSource, MovePolicy,
@@ -9,8 +10,8 @@ use fleet_core::{
         RevokeLease, SetBans, SetCompatibility, SetCopyLists, TroubleNote, WantedClaim, WritesNote,
     },
     model::{
-        AgentKind, Ban, BanCount, Bounds, Claim, ClaimedPart, CopyList, Failure, KeeperSetback,
-        NodeNews, Search, Symptom, Tenancy, Troubles, Writes,
+        AgentKind, Ban, BanCount, Bounds, Claim, ClaimedPart, CopyList, Crashes, Failure,
+        KeeperSetback, NodeNews, Search, Symptom, Tenancy, Troubles, Writes,
     },
 };
 use fleet_types::{Epoch, Generation, NodeId, Revision, StateNumber, Timestamp};
@@ -21,6 +22,7 @@ fn bans() -> Vec<Ban> {
     let ban = |fleet| Ban {
         kind: AgentKind { runtime: "exec".parse().unwrap(), fleet },
         until: Timestamp(9),
+        witness: None,
     };
     vec![ban(None), ban(Some(agent().fleet))]
 }
@@ -91,9 +93,34 @@ fn troubles() -> Troubles {
         awaits_reply: Some(0),
         moves: 2,
         search: Some(search),
+        ran_ms: 0,
     };
     let setback = KeeperSetback { node: NodeId(6), until: Timestamp(9), count: 3 };
-    Troubles { failure: Some(failure), setbacks: vec![setback] }
+    Troubles { failure: Some(failure), setbacks: vec![setback], crashes: None }
+}
+
+/// Returns one command for each field of rules 14.
+fn operations_on_crashes() -> [Op; 3] {
+    let crashes = Crashes {
+        definition: Revision(4),
+        restarts: 2,
+        count: 3,
+        first: Timestamp(7),
+        last: Timestamp(20),
+        longest_gap_ms: 9,
+        is_cured: true,
+    };
+    let failure: Option<Failure> = troubles().failure.map(|it| Failure { ran_ms: 70, ..it });
+    let note = |troubles: Troubles| {
+        let note = TroubleNote { agent: agent(), uid: 9, passed: None, troubles };
+        Op::NoteTroubles(NoteTroubles { notes: vec![note] })
+    };
+    let bans: Vec<Ban> = bans().into_iter().map(|it| Ban { witness: Some(9), ..it }).collect();
+    [
+        note(Troubles { crashes: Some(crashes), ..Troubles::default() }),
+        note(Troubles { failure, ..Troubles::default() }),
+        Op::SetBans(SetBans { node: NodeId(5), bans, counts: Vec::new() }),
+    ]
 }
 
 fn records_with_troubles() -> impl Iterator<Item = Record> {
@@ -220,5 +247,5 @@ pub fn operations() -> Vec<Op> {
     let kills = [Op::ReportRestarted(kills)];
     let prune = [Op::DeleteAgents(DeleteAgents { agents: vec![agent()], finish_ms: 240_000 })];
     let earlier = operations_on_writes().into_iter().chain(with_troubles).chain(news);
-    earlier.chain(kills).chain(prune).collect()
+    earlier.chain(kills).chain(prune).chain(operations_on_crashes()).collect()
 }

@@ -1,7 +1,7 @@
 //! Examples of the settings of the domain, and of logins.
 
 use fleet_core::{
-    Operation as Op, Record, SealedPlace,
+    AgentSpec, Operation as Op, Record, SealedPlace,
     commands::{CreateGrant, Reseal, Resealed, SetLoginSession, SetSite},
     model::{Grant, GrantLogin, LoginSession, LoginSubject, SitePart, SiteValue},
 };
@@ -33,6 +33,27 @@ pub fn operations() -> Vec<Op> {
         Op::SetLoginSession(SetLoginSession { grant: grant().name, grant_id: grant().id, session }),
         Op::Reseal(Reseal { values }),
     ]
+}
+
+/// Returns the certificate of a host name, its commands, and an agent and bounds with such a name.
+pub fn host_names() -> (Record, Vec<Op>) {
+    let part = SitePart::Host(9);
+    let place = SealedPlace::Site(part);
+    let values = vec![Resealed { place, previous_tag: vec![7], sealed: vec![8] }];
+    let mut operations =
+        vec![Op::SetSite(SetSite { part, sealed: vec![5] }), Op::Reseal(Reseal { values })];
+    if let Op::CreateAgents(mut create) = super::webhooks::with_sockets() {
+        create.agents[0].spec =
+            AgentSpec { host_names: [("a.test".into(), 1)].into(), ..super::spec() };
+        operations.push(Op::CreateAgents(create));
+    }
+    for operation in super::bounds::operations() {
+        if let Op::CreateFleet(mut create) = operation {
+            create.models.bounds.get_or_insert_default().host_names = vec!["a.test".into()];
+            operations.push(Op::CreateFleet(create));
+        }
+    }
+    (Record::Site(SiteValue { part, sealed: vec![5], revision: Revision(3) }), operations)
 }
 
 /// These messages are stored encrypted, so no record shows their bytes.

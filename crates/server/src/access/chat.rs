@@ -6,7 +6,7 @@ use fleet_client::chat::{
     Answers, Chat, Choices, Message, Options, REPEATS_HEADER, Transport, reply_lost,
 };
 use fleet_proto::{
-    error::reason,
+    error::{reason, status},
     resource,
     v1::{
         Attachment, ChatRepeats, SendMessageRequest, SendMessageResponse, TurnEvent, TurnEventKind,
@@ -15,6 +15,7 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, NodeId};
 use futures::{FutureExt, StreamExt, TryStreamExt, future::ready};
+use tokio::time::Instant;
 use tonic::{
     Code, Response, Status, Streaming,
     metadata::{MetadataMap, MetadataValue},
@@ -104,6 +105,28 @@ impl Agents {
         }
     }
 
+    /// Gives a message to an agent of this node. A failed turn gets the cause that the node knows.
+    async fn send_here(
+        &self,
+        id: AgentId,
+        message: &SendMessageRequest,
+    ) -> Result<Answers, Status> {
+        let (began, entry) = (Instant::now(), self.entry.get().cloned().unwrap_or_default());
+        let answers: Answers = self.host.send_message(&id, message.clone()).await?;
+        // A customer must not read the amounts of a budget.
+        let is_of_customer: bool = message.no_commands;
+        let explain = move |error: Status| {
+            let is_failed: bool = reason(&error).is_some_and(|it| it == "AGENT_REFUSED");
+            let cause = entry.upgrade().and_then(|it| it.causes.since(&id, began));
+            let Some(cause) = cause.filter(|_| is_failed) else { return error };
+            let cause: &str =
+                cause.split_once(':').filter(|_| is_of_customer).map_or(&cause, |it| it.0);
+            let why: String = format!("agent {id} gets no answer from its model: {cause}");
+            status(error.code(), "AGENT_REFUSED", why, &[("subject", &id.to_string())])
+        };
+        Ok(answers.map_err(explain).boxed())
+    }
+
     /// Gives a message to the host of its agent, once.
     pub(super) async fn pass_message(
         &self,
@@ -113,7 +136,7 @@ impl Agents {
         let send = |id: AgentId, answering| {
             let sent = async move {
                 let Answering::There(mut client, place) = answering else {
-                    return self.host.send_message(&id, message.clone()).await;
+                    return self.send_here(id, message).await;
                 };
                 let mut packed: SendMessageRequest = message.clone();
                 let files: Vec<Attachment> = mem::take(&mut packed.attachments);

@@ -186,14 +186,13 @@ fn add_remains(erased: &mut v1::EraseGuestResponse, backup_days: u32) {
     erased.backup_days = backup_days;
     erased.remains.extend([
         format!(
-            "Earlier states of the bot's files hold the text until the bot has been used on \
-             {DAILY_STATES} more days. A state from before an upgrade of the runtime stays for \
-             five upgrades."
+            "Earlier versions of the bot's files hold the text until the bot has been used on \
+             {DAILY_STATES} more days. A version from before an upgrade of the bot's software \
+             stays for five upgrades."
         ),
-        "If the bot has moved, a former node keeps the old files for about ten days, or for longer \
-         if it has files that no other node got. Replaced files stay for 7 days as a state \
-         `left-…`, and a node that is down deletes nothing. The operator sees all these with \
-         `agent home list`."
+        "If the bot has moved, its former server keeps the old files for about ten days, or for \
+         longer if no other server got them. Files that were replaced stay for 7 days, and a \
+         server that is off deletes nothing. The operator can list all these copies."
             .into(),
         match backup_days {
             0 => "Backups are off. Any earlier backup holds the text until it is deleted.".into(),

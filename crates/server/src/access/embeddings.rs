@@ -3,6 +3,7 @@
 //! # Guarantees
 //! - No fault of the model fails a search. The search goes on by words, and `status` says why.
 //! - Each call to the model counts in the bot's budget.
+//! - A passage that the model refuses keeps no other passage from its vector.
 //! - Stored vectors outlast any failure, so the next step begins where the last one ended.
 
 use std::{
@@ -28,6 +29,10 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 const BATCH_TEXTS_MAX: usize = 32;
 const BATCH_BYTES_MAX: usize = 16_000;
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// Length below which the size of a text cannot be the reason for its refusal, in bytes.
+const SHORT_BYTES: usize = 200;
+/// Most refused passages that one step passes over.
+const SKIPPED_MAX: usize = 32;
 /// Time after which a step stores its vectors, so that the caller sees progress.
 const STEP_TIME: Duration = Duration::from_secs(10);
 
@@ -42,6 +47,11 @@ pub(super) struct Embeddings<'a> {
 /// Returns the booking for a call that no turn of the bot has caused.
 pub(super) fn without_turn() -> BookUsage {
     Arc::new(|_, _, _| ())
+}
+
+/// Returns whether the model has refused the texts themselves, so that other texts may pass.
+fn is_refusal(error: &Status) -> bool {
+    error.code() == Code::OutOfRange
 }
 
 fn batch_length(rest: &[Embedded]) -> usize {
@@ -96,33 +106,64 @@ impl Embeddings<'_> {
     }
 
     async fn vectors_of(&self, texts: &[&str]) -> Result<Vec<String>, Status> {
-        let all =
-            self.entry.embed(self.bot, &self.stated, texts, &without_turn(), BATCH_TIMEOUT).await;
-        all.map_err(|error| {
-            self.warn(error.message());
-            let why = format!("{} gets no vectors: {}", self.bot, error.message());
-            status(error.code(), "EMBEDDING_FAILED", why, &[("subject", &self.bot.to_string())])
-        })
+        self.entry.embed(self.bot, &self.stated, texts, &without_turn(), BATCH_TIMEOUT).await
+    }
+
+    /// Tells `status` of an error, and returns the error for the caller, who may also read `more`.
+    fn failure(&self, error: &Status, more: &str) -> Status {
+        self.warn(error.message());
+        let why = format!("{} gets no vectors: {}{more}", self.bot, error.message());
+        let code = if is_refusal(error) { Code::FailedPrecondition } else { error.code() };
+        status(code, "EMBEDDING_FAILED", why, &[("subject", &self.bot.to_string())])
+    }
+
+    /// Returns the vectors of some passages. A single refused passage gets that of its beginning.
+    async fn vectors_for(&self, passages: &[Embedded]) -> Result<Vec<String>, Status> {
+        let mut texts = Vec::from_iter(passages.iter().map(|it| it.text.as_str()));
+        loop {
+            let result = self.vectors_of(&texts).await;
+            match (result, texts.as_mut_slice()) {
+                (Err(error), [text]) if is_refusal(&error) && text.len() > SHORT_BYTES => {
+                    *text = &text[..text.floor_char_boundary(text.len() / 2)];
+                }
+                (result, _) => return result,
+            }
+        }
     }
 
     /// Fills the vectors of the first passages in, and drops the other passages.
     async fn fill(&self, all: &mut Vec<Embedded>) -> Result<(), Status> {
         let began = Instant::now();
-        let mut done = 0;
-        while done < all.len() && (done == 0 || began.elapsed() < STEP_TIME) {
-            let end = done + batch_length(&all[done..]);
-            let texts = Vec::from_iter(all[done..end].iter().map(|it| it.text.as_str()));
-            let vectors = match self.vectors_of(&texts).await {
-                Ok(vectors) => vectors,
-                // Keep what is paid for. A lasting fault fails the next step.
-                Err(_) if done > 0 => break,
-                Err(error) => return Err(error),
-            };
-            all[done..end].iter_mut().zip(vectors).for_each(|(it, vector)| it.vector = vector);
-            done = end;
+        let (mut done, mut skipped, mut length_max) = (0, 0, BATCH_TEXTS_MAX);
+        let mut failure: Option<Status> = None;
+        while done < all.len()
+            && skipped < SKIPPED_MAX
+            && (done == skipped || began.elapsed() < STEP_TIME)
+        {
+            let length = batch_length(&all[done..]).min(length_max);
+            let batch: &mut [Embedded] = &mut all[done..done + length];
+            match self.vectors_for(batch).await {
+                Ok(vectors) => {
+                    batch.iter_mut().zip(vectors).for_each(|(it, vector)| it.vector = vector);
+                    done += length;
+                    length_max = BATCH_TEXTS_MAX.min(2 * length_max);
+                }
+                Err(error) if is_refusal(&error) && length > 1 => length_max = length / 2,
+                Err(error) if is_refusal(&error) => {
+                    let which = format!(" for the passage \"{:.60}\"", batch[0].text);
+                    failure = Some(self.failure(&error, &which));
+                    done += 1;
+                    skipped += 1;
+                }
+                Err(error) => {
+                    failure = Some(self.failure(&error, ""));
+                    break;
+                }
+            }
         }
-        all.truncate(done);
-        Ok(())
+        all.retain(|it| !it.vector.is_empty());
+        // Keep what is paid for. A lasting fault fails the next step.
+        failure.filter(|_| all.is_empty()).map_or(Ok(()), Err)
     }
 }
 
@@ -160,7 +201,10 @@ impl Agents {
                 Err(error) => failure = Some(error.message().to_owned()),
             }
         }
-        let reply = self.ask_here(id, &Order::SearchKnowledge { query, meaning }).await?;
+        let entry = self.entry.get().and_then(Weak::upgrade);
+        let context_tokens = entry.and_then(|it| it.contexts.tokens_of(id));
+        let order = Order::SearchKnowledge { query, meaning, context_tokens };
+        let reply = self.ask_here(id, &order).await?;
         let mut warning = String::new();
         if let Some(embeddings) = embeddings {
             warning = failure.unwrap_or_else(|| embeddings.describe(&reply.coverage));
@@ -197,7 +241,8 @@ impl Agents {
             let why = format!("{id} has no model for vectors: add `embeddings` to its key `bot`");
             status(Code::FailedPrecondition, "NOT_SUPPORTED", why, &[("subject", &id.to_string())])
         })?;
-        let sample = embeddings.vectors_of(&[SAMPLE]).await?.concat();
+        let sample = embeddings.vectors_of(&[SAMPLE]).await;
+        let sample = sample.map_err(|error| embeddings.failure(&error, ""))?.concat();
         let embedder = Embedder { model: embeddings.model().into(), sample };
         let list = Order::ListUnembedded { embedder: embedder.clone() };
         let mut reply = self.host.ask_history(id, &list).await?;

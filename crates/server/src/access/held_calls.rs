@@ -59,7 +59,8 @@ impl Agents {
             let list =
                 Order::List { guest: guest.clone(), limit: LISTED_MAX, cursor: String::new() };
             let listed = self.host.ask_history(id, &list).await?.conversations.into_iter();
-            guests.extend(listed.map(Conversation::from).flat_map(|it| [it.guest, it.id]));
+            let own = listed.map(Conversation::from).filter(|it| !it.is_group);
+            guests.extend(own.flat_map(|it| [it.guest, it.id]));
         }
         let is_erasure: bool = matches!(order, Order::Erase { .. });
         let request = &DropCallsRequest { agent: id.to_string(), guests, is_erasure };
@@ -70,7 +71,7 @@ impl Agents {
         self.drop_calls(request).await?;
         if is_erasure && bot.tools.values().any(|it| !it.confirm.is_empty()) {
             reply.remains.push(
-                "The voters' log and the backups of the cluster may still hold the guest's requests \
+                "The servers' own records and their backups may still hold the guest's requests \
                  for an approval, encrypted."
                     .into(),
             );

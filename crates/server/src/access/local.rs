@@ -117,6 +117,10 @@ pub trait LocalHost: Send + Sync {
     /// Stores a list of tools in a bot's HOME.
     async fn keep_tools(&self, _id: &AgentId, _list: Vec<u8>) {}
 
+    /// Notes a session with a server of tools in a bot's HOME, and returns whether its
+    /// conversation may have had one before.
+    async fn note_tool_session(&self, id: &AgentId, mark: &str) -> bool;
+
     /// Brings an agent's next probe forward.
     fn probe_soon(&self, id: &AgentId);
 
@@ -254,6 +258,10 @@ impl LocalHost for Host {
 
     async fn keep_tools(&self, id: &AgentId, list: Vec<u8>) {
         Host::keep_tools(self, id, list).await;
+    }
+
+    async fn note_tool_session(&self, id: &AgentId, mark: &str) -> bool {
+        Host::note_tool_session(self, id, mark).await
     }
 
     fn probe_soon(&self, id: &AgentId) {

@@ -450,6 +450,10 @@ impl AccessService for Agents {
         if let Some(caller) = extensions.get::<Caller>()
             && matches!(caller.role(), GrantRole::Caller | GrantRole::Owner)
         {
+            if SessionName::of_message(&message.session).test_guest().is_some() {
+                let why = "the roles caller and owner cannot speak as a guest: leave out --guest";
+                return Err(invalid_field("INVALID_ARGUMENTS", "session", &message.session, why));
+            }
             set_apart(&mut message, caller);
         }
         let role: Option<GrantRole> = extensions.get::<Caller>().map(Caller::role);

@@ -1,28 +1,34 @@
 //! Serves the HTTP listeners of this daemon: opens connections to agents, and asks the host.
 
-use std::net::SocketAddrV4;
+use std::{collections::BTreeMap, io, net::SocketAddrV4};
 
 use fleet_control::auth::gate::ROUTE_HEADER;
 use fleet_definition::history::Request as Order;
-use fleet_host::bot_tests;
+use fleet_host::{bot_tests, test_guests};
 use fleet_ingress::{Backend, BookUsage, Connection, KeyHolder, Outbound};
 use fleet_proto::{
-    host::{Addressee, HoldCallResponse, TellOutcomeRequest, guest_protection::Kind},
+    host::{
+        Addressee, HoldCallResponse, TellOutcomeRequest, TellOutcomeResponse,
+        guest_protection::Kind, tell_outcome_response::Answer,
+    },
     resource,
     storage::StoredCall,
     v1::{
-        Bot, ConnectionStart, Member, OpenConnectionRequest, SearchKnowledgeResponse,
-        SendMessageRequest, access_service_client::AccessServiceClient, open_connection_request,
-        open_connection_response, send_message_response,
+        Bot, ConnectionStart, Member, OpenConnectionRequest, OpenConnectionResponse,
+        SearchKnowledgeResponse, SendMessageRequest, access_service_client::AccessServiceClient,
+        open_connection_request, open_connection_response, send_message_response,
     },
 };
 use fleet_types::{AgentId, HostPort};
-use futures::{FutureExt, StreamExt, future::ready, stream};
+use futures::{FutureExt, Stream, StreamExt, future::ready, stream};
 use tokio::{
-    io::{AsyncWriteExt, duplex, split},
+    io::{AsyncRead, duplex, join},
     sync::watch,
 };
-use tokio_util::io::ReaderStream;
+use tokio_util::{
+    bytes::Bytes,
+    io::{ReaderStream, StreamReader},
+};
 use tonic::{
     Status,
     metadata::{MetadataMap, MetadataValue},
@@ -51,7 +57,7 @@ impl Agents {
                     let connection: Box<dyn Connection> = Box::new(connection.into_stream());
                     return Ok(connection);
                 };
-                carried(*client, start.clone(), false).await
+                carried(*client, start.clone(), false).await.map(|(connection, _)| connection)
             };
             opened.boxed()
         };
@@ -78,7 +84,7 @@ impl Backend for Agents {
 
     /// A worker connects through a voter, because only a voter can tell whether the worker has an
     /// agent with such a route.
-    async fn open_route(&self, id: &AgentId) -> Result<Box<dyn Connection>, Status> {
+    async fn open_route(&self, id: &AgentId) -> Result<(Box<dyn Connection>, u32), Status> {
         let name = resource::agent(id);
         let start = &ConnectionStart {
             name,
@@ -91,8 +97,9 @@ impl Backend for Agents {
             let opened = async move {
                 let Answering::There(client, _) = answering else {
                     let connection = self.host.connect(&id, start).await?;
+                    let port: u32 = connection.port();
                     let connection: Box<dyn Connection> = Box::new(connection.into_stream());
-                    return Ok(connection);
+                    return Ok((connection, port));
                 };
                 match self.routes.voter_link()? {
                     Some(voter) => {
@@ -143,6 +150,10 @@ impl Backend for Agents {
         self.host.keep_tools(id, list).await;
     }
 
+    async fn note_tool_session(&self, id: &AgentId, mark: &str) -> bool {
+        self.host.note_tool_session(id, mark).await
+    }
+
     fn begin_tool_call(&self, id: &AgentId) -> Option<Box<dyn Send>> {
         self.host.begin_tool_call(id)
     }
@@ -160,9 +171,20 @@ impl Backend for Agents {
         self.host.ask_history(id, &Order::TellOwner { text, request_id }).await.map(drop)
     }
 
-    async fn resume(&self, id: &AgentId, note: TellOutcomeRequest) -> Result<(), Status> {
-        let TellOutcomeRequest { conversation, text, request_id, .. } = note;
-        self.host.ask_history(id, &Order::Resume { conversation, text, request_id }).await.map(drop)
+    async fn resume(
+        &self,
+        id: &AgentId,
+        note: TellOutcomeRequest,
+    ) -> Result<TellOutcomeResponse, Status> {
+        let TellOutcomeRequest { conversation, guest, text, request_id, .. } = note;
+        let order = Order::Resume { conversation, asker: guest, text, request_id };
+        let answer: Answer = match self.host.ask_history(id, &order).await?.answer.as_str() {
+            "waiting" => Answer::Waiting,
+            "sent" => Answer::Sent,
+            "failed" => Answer::Failed,
+            _ => Answer::Unspecified,
+        };
+        Ok(TellOutcomeResponse { answer: answer.into() })
     }
 
     async fn record_protection(
@@ -181,6 +203,14 @@ impl Backend for Agents {
 
     fn note_test_success(&self, conversation: &str, tool: &str) {
         bot_tests::note_success(conversation, tool);
+    }
+
+    fn test_guest(&self, conversation: &str) -> Option<String> {
+        test_guests::find(conversation)
+    }
+
+    fn running_tests(&self) -> BTreeMap<String, String> {
+        bot_tests::running()
     }
 
     fn probe_soon(&self, id: &AgentId) {
@@ -224,14 +254,14 @@ impl Backend for Agents {
     }
 }
 
-/// Opens a connection to an agent through the agent's node, or through a voter.
+/// Opens a connection to an agent through the agent's node, or through a voter. Returns the
+/// agent's port, too.
 async fn carried(
     mut node: AccessServiceClient<Channel>,
     start: ConnectionStart,
     is_through_voter: bool,
-) -> Result<Box<dyn Connection>, Status> {
-    let (near, far) = duplex(PART_BYTES);
-    let (from_near, mut to_near) = split(far);
+) -> Result<(Box<dyn Connection>, u32), Status> {
+    let (near, from_near) = duplex(PART_BYTES);
     let start = stream::iter([open_connection_request::Part::Start(start)]);
     let data = ReaderStream::with_capacity(from_near, PART_BYTES);
     let data = data.take_while(|data| ready(data.is_ok())).filter_map(|data| ready(data.ok()));
@@ -242,16 +272,42 @@ async fn carried(
         requests.metadata_mut().insert(ROUTE_HEADER, MetadataValue::from_static("1"));
     }
     let mut answers = node.open_connection(requests).await.map_err(repeatable)?.into_inner();
-    fleet_runtime::spawn(async move {
-        while let Ok(Some(answer)) = answers.message().await {
-            if let Some(open_connection_response::Part::Data(data)) = answer.part
-                && to_near.write_all(&data).await.is_err()
-            {
-                return;
-            }
+    let first = answers.message().await.map_err(repeatable)?.and_then(|it| it.part);
+    let Some(open_connection_response::Part::Opened(opened)) = first else {
+        return Err(Status::unavailable("the agent's node has not confirmed the connection"));
+    };
+    Ok((Box::new(join(reader_of(answers), near)), opened.port))
+}
+
+/// Returns the agent's bytes. A broken stream is an error, because an answer without a stated
+/// length would otherwise pass for complete.
+fn reader_of(
+    answers: impl Stream<Item = Result<OpenConnectionResponse, Status>> + Send + Unpin,
+) -> impl AsyncRead + Send + Unpin {
+    StreamReader::new(answers.map(|answer| match answer {
+        Ok(OpenConnectionResponse { part: Some(open_connection_response::Part::Data(data)) }) => {
+            Ok(data)
         }
-        // This fails if nobody reads any more.
-        let _ = to_near.shutdown().await;
-    });
-    Ok(Box::new(near))
+        Ok(_) => Ok(Bytes::new()),
+        Err(status) => Err(io::Error::other(status.message().to_owned())),
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_broken_stream_between_nodes_is_no_end_of_the_answer() {
+        let part = Some(open_connection_response::Part::Data("half".into()));
+        for end in [None, Some(Err(Status::unavailable("the node is lost")))] {
+            let is_whole: bool = end.is_none();
+            let answers = [Ok(OpenConnectionResponse { part: part.clone() })].into_iter();
+            let mut bytes: Vec<u8> = Vec::new();
+            let read = reader_of(stream::iter(answers.chain(end))).read_to_end(&mut bytes).await;
+            assert_eq!((read.is_ok(), &bytes[..]), (is_whole, &b"half"[..]));
+        }
+    }
 }

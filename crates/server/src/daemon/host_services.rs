@@ -18,7 +18,7 @@ use fleet_proto::{
     },
 };
 use fleet_types::{ConfirmedRevision, limits};
-use tokio::{runtime::Handle, sync::watch};
+use tokio::sync::watch;
 use tonic::service::RoutesBuilder;
 
 use super::{Daemon, machine, voter::VoterServices};
@@ -73,10 +73,7 @@ impl Daemon {
             self.data.path(),
             files,
         )));
-        api.add_service(LogServiceServer::new(Logs {
-            host: host.clone(),
-            runtime: Handle::current(),
-        }));
+        api.add_service(LogServiceServer::new(Logs { host: host.clone() }));
         HostServices {
             host: Arc::new(host.clone()),
             membership: reported_to(host),

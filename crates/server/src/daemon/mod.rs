@@ -77,6 +77,8 @@ use crate::membership::{certificate::Renewer, node_session::Session, role_change
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest time to wait for Raft to shut down.
 const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pause after a failed write to the data directory.
+const STORE_RETRY: Duration = Duration::from_secs(5);
 
 /// Longest time for which a daemon goes on starting after a request to stop.
 ///
@@ -376,18 +378,9 @@ impl Daemon {
     /// Stores whether certificates are ended, and renews this node's certificate. Returns when the
     /// daemon must start again to use its new certificate.
     async fn tend_certificates(&self, host: &Host) {
-        let (data, mut ended) = (self.data.clone(), host.certificates_ended());
-        fleet_runtime::spawn(async move {
-            loop {
-                let have_ended = *ended.borrow_and_update();
-                if let Err(error) = data.note_certificates_ended(have_ended) {
-                    tracing::warn!(%error, "could not store whether certificates are ended");
-                }
-                if ended.changed().await.is_err() {
-                    return;
-                }
-            }
-        });
+        let data = self.data.clone();
+        let store = move |have_ended: bool| Ok(data.note_certificates_ended(have_ended)?);
+        fleet_runtime::spawn(keep_stored(host.certificates_ended(), store, STORE_RETRY));
         let renewer = Renewer {
             data: self.data.clone(),
             node: self.me.node,
@@ -601,6 +594,23 @@ impl Daemon {
     }
 }
 
+/// Stores each value of `ended`, and repeats a failed write after `pause`.
+async fn keep_stored(
+    mut ended: watch::Receiver<bool>,
+    mut store: impl FnMut(bool) -> Result<()>,
+    pause: Duration,
+) {
+    loop {
+        let have_ended: bool = *ended.borrow_and_update();
+        if let Err(error) = store(have_ended) {
+            tracing::warn!(%error, "could not store whether certificates are ended; trying again");
+            tokio::time::sleep(pause).await;
+        } else if ended.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
 /// Returns whether the service manager is shutting the whole system down.
 fn system_stops() -> bool {
     let asked = std::process::Command::new("systemctl").arg("is-system-running").output();
@@ -610,4 +620,22 @@ fn system_stops() -> bool {
 /// Returns the kernel's boot id; empty when it cannot be read.
 fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failed_write_of_the_end_of_certificates_is_repeated() {
+        let (_, ended) = watch::channel(true);
+        let mut writes: Vec<bool> = Vec::new();
+        let store = |have_ended: bool| {
+            writes.push(have_ended);
+            anyhow::ensure!(writes.len() > 2, "the disk is full");
+            Ok(())
+        };
+        keep_stored(ended, store, Duration::ZERO).await;
+        assert_eq!(writes, [true; 3]);
+    }
 }

@@ -58,6 +58,8 @@ pub struct Origin {
     pub snapshot: String,
     /// Set if the operator has chosen this backup.
     pub is_named: bool,
+    /// Set if the repository lies on this machine's own disk.
+    pub is_on_own_disk: bool,
 }
 
 fn saved_homes(catalog: &Catalog) -> Vec<SavedHome> {
@@ -182,6 +184,13 @@ impl Restore {
         Ok(result)
     }
 
+    /// Returns the location of the backup's own target, if `origin` is only a copy of it on this
+    /// machine's disk. New backups there would be lost together with the node.
+    pub fn kept_target(&self, origin: &Origin) -> Option<&str> {
+        let stored: &str = &self.backup.saved.state.backups()?.target.location;
+        (origin.is_on_own_disk && stored != origin.repository.location).then_some(stored)
+    }
+
     /// Returns the state with which the cluster continues.
     fn next_state(&self, how: &Circumstances) -> State {
         let mut state: State = recovered(&self.backup.saved.state, how);
@@ -190,6 +199,9 @@ impl Restore {
         let Some(origin) = &self.origin else { return state };
         state.end_links(how.at);
         state.accept_restored_homes(how, &self.missing);
+        if self.kept_target(origin).is_some() {
+            return state;
+        }
         // The location and the credentials in the backup may have been replaced since.
         if let Some(backups) = state.backups().filter(|backups| backups.is_on) {
             let Repository { location, credentials } = origin.repository.clone();

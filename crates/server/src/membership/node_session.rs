@@ -33,6 +33,8 @@ const REFUSED_MAX: Duration = Duration::from_secs(5);
 /// Advice for a node that was removed from its cluster.
 const REMOVED: &str = "this node was removed from its cluster: stop its daemon; to use the machine \
                        again, remove the data directory and join";
+/// `status` finds its remedy by the words "disk of HOMEs".
+const NO_STATES: &str = "the disk of HOMEs has no room for an earlier state of a HOME";
 /// Longest time to wait for the answer of one member.
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -102,6 +104,7 @@ impl Session {
 struct Lacking {
     guard: watch::Receiver<Lacks>,
     low_disk: watch::Receiver<bool>,
+    lacks_states: watch::Receiver<bool>,
     webhooks: watch::Receiver<Option<String>>,
 }
 
@@ -111,8 +114,10 @@ impl Lacking {
     fn now(&mut self) -> (Vec<String>, Option<String>) {
         let Lacks { degraded, unfit } = self.guard.borrow_and_update().clone();
         let low = self.low_disk.borrow_and_update().then(|| LOW_DISK.to_owned());
+        let states = self.lacks_states.borrow_and_update().then(|| NO_STATES.to_owned());
         let webhooks = self.webhooks.borrow_and_update().clone();
-        (degraded.into_iter().chain(low).chain(webhooks).collect(), unfit)
+        // The disk gets one entry, because the leader takes only a few.
+        (degraded.into_iter().chain(low.or(states)).chain(webhooks).collect(), unfit)
     }
 
     /// Returns once the things that the node lacks may have changed.
@@ -120,6 +125,7 @@ impl Lacking {
         tokio::select! {
             Ok(()) = self.guard.changed() => {}
             Ok(()) = self.low_disk.changed() => {}
+            Ok(()) = self.lacks_states.changed() => {}
             Ok(()) = self.webhooks.changed() => {}
             else => std::future::pending().await,
         }
@@ -146,6 +152,7 @@ impl Life<'_> {
         let mut lacking = Lacking {
             guard: self.guard.lacks(),
             low_disk: self.host.low_disk(),
+            lacks_states: self.host.lacks_states(),
             webhooks: self.webhooks.clone(),
         };
         if held.0 == 0 {
@@ -282,4 +289,28 @@ async fn refused(refused: &mut mpsc::Receiver<Epoch>, in_force: &watch::Sender<E
         }
     }
     std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_node_reports_a_home_without_room_for_its_states() {
+        let [low_disk, lacks_states] = [false; 2].map(watch::Sender::new);
+        let mut lacking = Lacking {
+            guard: watch::channel(Lacks::default()).1,
+            low_disk: low_disk.subscribe(),
+            lacks_states: lacks_states.subscribe(),
+            webhooks: watch::channel(None).1,
+        };
+        assert!(lacking.now().0.is_empty());
+        lacks_states.send_replace(true);
+        assert!(lacking.changed().now_or_never().is_some());
+        assert_eq!(lacking.now().0, [NO_STATES]);
+        low_disk.send_replace(true);
+        assert_eq!(lacking.now().0, [LOW_DISK]);
+    }
 }

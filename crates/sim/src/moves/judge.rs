@@ -6,7 +6,7 @@ use fleet_core::{
 };
 use fleet_types::{AgentId, NodeId};
 
-use super::{AGENTS_PER_NODE, CALM_MS, DAY_MS, World};
+use super::{AGENTS_PER_NODE, CALM_MS, DAY_MS, Mistake, World};
 use crate::Broken;
 
 /// Shortest failure after which an agent moves, in milliseconds.
@@ -19,6 +19,8 @@ const BLOCKED_MS_MAX: u64 = 40_000;
 /// Numbers of moves and of searches beyond which the manual lets an agent wait.
 const QUICK_TRIES: u32 = 4;
 const SEARCHES_MAX: usize = 3;
+/// Number of crashes from which on an agent must be named. A move may hide a crash from the leader.
+const CRASHES_NAMED: u32 = 4;
 
 fn require(
     holds: bool,
@@ -68,6 +70,20 @@ impl World {
         require(is_true, "only a node that fails agents gets a ban", || format!("{set:?}"))
     }
 
+    /// Demands that an agent that keeps crashing is a problem without a break.
+    pub(super) fn judge_crashes(&mut self) -> Result<(), Broken> {
+        let broken = self.broken.as_ref().filter(|_| self.late_crashes >= CRASHES_NAMED);
+        let agent: Option<&Agent> = broken.and_then(|(id, _)| self.state.agent(id));
+        let Some(agent) = agent.filter(|_| self.mistake != Some(Mistake::ForgetsFailures)) else {
+            return Ok(());
+        };
+        self.tally.count("steps with lasting crashes");
+        let is_named: bool = agent.lasting_crashes(self.calendar).is_some();
+        require(is_named, "an agent that keeps crashing is named", || {
+            format!("{:?}", agent.troubles)
+        })
+    }
+
     /// Counts the agents that a node has once all moves have ended.
     fn count_bound_for(&self, node: NodeId) -> usize {
         let placements = self.state.agents().values().filter_map(|it| it.placement.as_ref());
@@ -111,7 +127,9 @@ impl World {
     }
 
     pub(super) fn is_settled(&self) -> bool {
-        self.now_ms >= self.moved_ms.max(CALM_MS) + REST_MS && self.curable().next().is_none()
+        (self.late_crashes == 0 || self.late_crashes > CRASHES_NAMED)
+            && self.now_ms >= self.moved_ms.max(CALM_MS) + REST_MS
+            && self.curable().next().is_none()
     }
 
     pub(super) fn judge_end(&mut self) -> Result<(), Broken> {

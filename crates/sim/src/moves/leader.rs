@@ -73,6 +73,7 @@ impl World {
             steady_ms: self.now_ms + if counts_steps { self.skipped_ms } else { 0 },
             failing_ms: FAILING_MS,
             service: &|agent| self.service(agent),
+            last_crash: &|agent| self.last_crash(agent),
             setbacks: &BTreeMap::new(),
         };
         let decisions = relocation.pass(&self.state, &facts);
@@ -85,6 +86,8 @@ impl World {
             self.tally.count("entries with troubles");
             self.commit(Operation::NoteTroubles(NoteTroubles { notes: decisions.notes }));
         }
+        self.record_exits();
+        self.judge_crashes()?;
         Ok(decisions.failures)
     }
 

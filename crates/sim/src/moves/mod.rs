@@ -47,16 +47,19 @@ pub enum Mistake {
     CountsByCalendar,
     /// A copy that fails counts as one that is on its way.
     AwaitsFailingCopies,
+    /// The leader looks only at the present state of an agent, and not at its exits.
+    MissesExits,
 }
 
 impl Mistake {
     /// All mistakes.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::PlansApart,
         Self::ForgetsFailures,
         Self::TrustsSilence,
         Self::CountsByCalendar,
         Self::AwaitsFailingCopies,
+        Self::MissesExits,
     ];
 }
 
@@ -80,6 +83,8 @@ struct World {
     broken: Option<(AgentId, Defect)>,
     /// True if that agent has moved before it was seen to fail, and may so blame its node.
     has_broken_moved: bool,
+    /// Number of that agent's late crashes.
+    late_crashes: u32,
     /// The agent whose HOME cannot be copied until all faults heal.
     uncopyable: Option<AgentId>,
     /// Time since which no agent has moved, although a drain could have moved one.
@@ -130,6 +135,7 @@ impl World {
             defects: BTreeMap::new(),
             broken: None,
             has_broken_moved: false,
+            late_crashes: 0,
             uncopyable: None,
             blocked_ms: None,
             full_disks: BTreeSet::new(),
@@ -218,6 +224,8 @@ impl World {
                 self.defects.entry((node, fleet)).or_insert(defect);
             }
             4 if self.broken.is_none() && self.rng.random() => {
+                let defect =
+                    if self.nodes[..2].contains(&node) { Defect::CrashesLate } else { defect };
                 let first: Option<AgentId> = self.state.agents().keys().next().cloned();
                 self.tell(|| format!("FAULT f/a0 on all nodes: {defect:?}"));
                 self.broken = first.map(|agent| (agent, defect));

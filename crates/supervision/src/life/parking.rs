@@ -3,7 +3,7 @@
 //! During a try the agent still counts as parked, so that its problem does not come and go. One
 //! further crash ends the try.
 
-use alloc::{format, vec::Vec};
+use alloc::vec::Vec;
 
 use super::{Action, Life, State};
 
@@ -39,8 +39,7 @@ impl Life {
     pub(super) fn park(&mut self, now_ms: u64) {
         self.enter(State::CrashLooping, now_ms);
         self.retried = None;
-        self.message =
-            format!("{}; parked: restart the agent once the cause is fixed", self.message);
+        self.message.push_str(crate::PARKED);
         self.plan_retry(now_ms);
     }
 

@@ -15,7 +15,9 @@ use fleet_host::{
 };
 use fleet_ingress::{KeyHolder, Outbound};
 use fleet_proto::{
+    error::{RETURNING, status},
     host::{Addressee, Assignment},
+    resource::{HOST_PREFIX, SOCKET_PREFIX},
     v1::{
         AdmitPersonRequest, AgentSpec, ConnectionOpened, ConnectionStart, ExecResponse, ExecStart,
         InvokeToolRequest, LinkChannelRequest, LinkChannelResponse, ListToolsRequest, Member,
@@ -39,6 +41,11 @@ fn moved(id: &AgentId) -> Status {
 
 fn away(id: &AgentId, why: &str) -> Status {
     refused(Code::Unavailable, "AGENT_AWAY", id, why)
+}
+
+fn returning(id: &AgentId, why: &str) -> Status {
+    let (away, subject) = (away(id, why), id.to_string());
+    status(away.code(), "AGENT_AWAY", away.message(), &[("subject", &subject), RETURNING])
 }
 
 fn unsupported(id: &AgentId, why: &str) -> Status {
@@ -98,7 +105,7 @@ impl ScriptedHost {
     pub(super) fn reach(&self, id: &AgentId) -> Result<Process, Status> {
         let order: Arc<Assignment> = self.assigned(id).ok_or_else(|| moved(id))?;
         if order.is_moving {
-            return Err(away(id, "is moving to another node"));
+            return Err(returning(id, "is moving to another node"));
         }
         if !order.run {
             return Err(refused(Code::FailedPrecondition, "AGENT_STOPPED", id, "is stopped"));
@@ -106,7 +113,7 @@ impl ScriptedHost {
         let process: Option<Process> = self.state().ready.get(id).cloned();
         process
             .filter(|it| it.started_with.generation == order.generation)
-            .ok_or_else(|| away(id, "is starting"))
+            .ok_or_else(|| returning(id, "is starting"))
     }
 
     fn takes_messages(&self, spec: &AgentSpec) -> bool {
@@ -116,7 +123,9 @@ impl ScriptedHost {
 
     fn public_port(&self, id: &AgentId, start: &ConnectionStart) -> Result<u32, Status> {
         let order: Arc<Assignment> = self.assigned(id).ok_or_else(|| moved(id))?;
-        if let Some(path) = start.public_path.strip_prefix(fleet_proto::resource::SOCKET_PREFIX) {
+        let path: &str = &start.public_path;
+        let of_host_name: Option<&str> = Some(path).filter(|it| it.starts_with(HOST_PREFIX));
+        if let Some(path) = path.strip_prefix(SOCKET_PREFIX).or(of_host_name) {
             return fleet_host::rules::socket_port(&order, path)
                 .ok_or_else(|| refused(Code::NotFound, "PATH_NOT_PUBLIC", id, "has no such path"));
         }
@@ -295,8 +304,20 @@ impl LocalHost for ScriptedHost {
         request: &history::Request,
     ) -> Result<history::Reply, Status> {
         self.reach(id)?;
-        if let history::Request::Resume { text, request_id, .. } = request {
-            self.world.scripts.with(id, |it| it.notes.insert(request_id.clone(), text.clone()));
+        if let history::Request::Resume { text, request_id, asker, .. } = request {
+            assert!(!asker.is_empty(), "in a group, a real gateway needs the member who has asked");
+            let earlier =
+                self.world.scripts.with(id, |it| it.notes.insert(request_id.clone(), text.clone()));
+            // A real gateway replies before its model has begun.
+            let answer: &str = match earlier {
+                None => "waiting",
+                Some(_) if text.contains("mute") => "failed",
+                Some(_) => "sent",
+            };
+            return Ok(history::Reply { answer: answer.into(), ..Default::default() });
+        }
+        if let history::Request::TellOwner { text, request_id } = request {
+            self.world.scripts.with(id, |it| it.to_owner.insert(request_id.clone(), text.clone()));
         }
         let conversation = serde_json::json!({
             "id": "c", "guest": "telegram:1", "guest_name": "=A", "waits_since_ms": 1_000,
@@ -319,7 +340,12 @@ impl LocalHost for ScriptedHost {
     /// Only the tests of approvals give a bot a server for its tools.
     fn bot_of(&self, id: &AgentId) -> Option<fleet_proto::v1::Bot> {
         let bot: fleet_proto::v1::Bot = self.assigned(id)?.spec.as_ref()?.bot.clone()?;
-        bot.tools.values().any(|it| !it.confirm.is_empty()).then_some(bot)
+        let confirms: bool = bot.tools.values().any(|it| !it.confirm.is_empty());
+        (confirms || bot.channels.contains_key("web")).then_some(bot)
+    }
+
+    async fn note_tool_session(&self, id: &AgentId, mark: &str) -> bool {
+        self.world.scripts.with(id, |it| !it.tool_sessions.insert(mark.into()))
     }
 
     fn probe_soon(&self, _: &AgentId) {}

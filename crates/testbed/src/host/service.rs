@@ -82,6 +82,13 @@ impl AgentHostService for ScriptedHost {
         }))
     }
 
+    async fn sync_builds(
+        &self,
+        _: Request<host::SyncBuildsRequest>,
+    ) -> Answer<host::SyncBuildsResponse> {
+        no_files()
+    }
+
     async fn list_points(
         &self,
         _: Request<host::ListPointsRequest>,

@@ -98,7 +98,7 @@ impl Client {
     /// Sends any request.
     pub async fn send(&self, mut head: Builder, body: String) -> Answer {
         for (name, value) in &self.headers {
-            head = head.header(*name, value);
+            head = head.header(*name, value.as_bytes());
         }
         if self.headers.iter().all(|(name, _)| *name != "host") {
             head = head.header("host", self.address.to_string());

@@ -20,6 +20,8 @@ pub struct Server {
 impl Server {
     /// Status that makes the server close the connection without an answer.
     pub const HANG_UP: u16 = 444;
+    /// Status that makes the server keep the connection open without an answer.
+    pub const SILENCE: u16 = 445;
 
     /// Starts a server that answers each request with `answer`.
     pub async fn start<F>(answer: F) -> Self
@@ -50,6 +52,9 @@ impl Server {
         let request: Request<String> = Request::from_parts(head, super::text_of(body).await);
         let response: Response<String> = answer(&request);
         self.requests.lock().expect("no holder panics").push(request);
+        if response.status() == Self::SILENCE {
+            std::future::pending::<()>().await;
+        }
         if response.status() == Self::HANG_UP { Err("the server hangs up") } else { Ok(response) }
     }
 

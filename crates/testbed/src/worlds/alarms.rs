@@ -13,6 +13,7 @@ use super::{
     plot::{Event, FLEETS, PORTS, agents_with},
     stage::Stage,
 };
+use crate::script::Defect;
 
 /// Time for which a problem may outlast its ground, because some agent may just have recovered.
 const GRACE: Duration = Duration::from_secs(30);
@@ -68,6 +69,9 @@ impl Stage {
             ("AGENT_UNKNOWN", Some(id)) => {
                 self.world.node_of(&id).is_none_or(|node| self.is_cut(self.node(node)))
             }
+            // The problem outlasts the last crash by minutes.
+            ("AGENT_CRASHING", _) => self
+                .has_happened(|it| matches!(it, Event::AgentsFail { defect: Defect::Crash, .. })),
             (reason, Some(id)) if reason.starts_with("AGENT_") => !self.serves(&id),
             ("ANSWERS_UNCOPIED", Some(_)) if problem.is_loss => self.has_had_outage(),
             ("HOME_BEHIND" | "HOME_UNKEPT" | "ANSWERS_UNCOPIED", Some(id)) => {

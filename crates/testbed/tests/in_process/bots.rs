@@ -356,6 +356,20 @@ fn each_mistake_in_a_bot_is_named() {
 }
 
 #[test]
+fn a_sandbox_needs_nanobot_and_guests_without_a_shell() {
+    run(async |bed| {
+        let confined = MANIFEST.replace("apology:", "allow: [sandbox]\n          apology:");
+        for (old, new, words) in [
+            ("nanobot", "openclaw", "runtime openclaw has no sandbox"),
+            ("everyone", "me", "the audience me has the whole shell"),
+            ("[sandbox]", "[sandbox, shell]", "reaches every sandbox"),
+        ] {
+            assert_refused(bed, &confined.replace(old, new), words).await;
+        }
+    });
+}
+
+#[test]
 fn links_need_nanobot_and_guests_without_a_shell() {
     run(async |bed| {
         let linking = MANIFEST.replace("apology:", "link_guests: true\n          apology:");
@@ -366,6 +380,31 @@ fn links_need_nanobot_and_guests_without_a_shell() {
         ] {
             assert_refused(bed, &linking.replace(old, new), words).await;
         }
+    });
+}
+
+#[test]
+fn groups_need_nanobot_their_ids_and_no_way_to_private_chats() {
+    run(async |bed| {
+        let grouped = MANIFEST.replace("me: 4711", "me: 4711, groups: -5");
+        for (old, new, words) in [
+            ("nanobot", "openclaw", "runtime openclaw takes part in no group"),
+            ("everyone", "me", "the owner's abilities"),
+            ("apology:", "allow: [web, memory]\n          apology:", "remove memory"),
+            ("apology:", "allow: [sessions]\n          apology:", "remove sessions"),
+            ("-5", "5", "the negative id"),
+            ("-5", "'-100123456789010012345678901234'", "the negative id"),
+            ("-5", "'*'", "name each group"),
+            ("telegram", "discord", "id of a text channel"),
+            ("telegram: {token: chat, me: 4711,", "whatsapp: {", "has no such key"),
+        ] {
+            assert_refused(bed, &grouped.replace(old, new), words).await;
+        }
+        set_token(bed, "1:first").await;
+        apply(bed, &grouped).await.unwrap();
+        let notes: Vec<String> = plan(bed, &grouped.replace("-5", "[-5, -6]")).await.unwrap().notes;
+        let opened: Vec<&String> = notes.iter().filter(|it| it.contains("every member")).collect();
+        assert!(opened.len() == 1 && opened[0].contains("group -6 on telegram"), "{notes:?}");
     });
 }
 
@@ -491,13 +530,73 @@ fn the_guests_of_a_plain_openclaw_share_one_conversation() {
     assert!(openclaw.shared_by_guests(&config).is_empty());
 }
 
+fn accepting(channel: &str) -> String {
+    format!("config: {{fleet-cluster: {{may_lose_messages: [{channel}]}}}}")
+}
+
+#[test]
+fn a_channel_without_a_promise_needs_the_stated_loss() {
+    const SOCKET: &str = "slack: {token: chat, app_token: chat}";
+    const WEBHOOKS: &str = "slack: {token: chat, app_secret: chat}";
+    const MATRIX: &str = "matrix: {token: chat, account: '@a:a.test', server: 'https://a.test'}";
+    const UUID: &str = "0a1b2c3d-0000-4000-8000-00000000000f";
+    let teams = format!("msteams: {{password: chat, account: {UUID}, tenant: {UUID}}}");
+    let manifest = |runtime: &str, channel: &str, of_fleet: &str| {
+        MANIFEST.replace("nanobot", runtime).replace(TELEGRAM, channel).replace("#fleet", of_fleet)
+    };
+    run(async |bed| {
+        set_token(bed, "1:first").await;
+        let assert_refused = async |manifest: &str, words: &str| {
+            let said = format!("{:?}", apply(bed, manifest).await);
+            assert!(said.starts_with("Err") && said.contains(words), "{said}");
+        };
+        for (runtime, channel, is_lossy) in [
+            ("openclaw", SOCKET, true),
+            ("openclaw", MATRIX, true),
+            ("openclaw", WEBHOOKS, false),
+            ("openclaw", "discord: {token: chat}", false),
+            ("openclaw", "whatsapp: {}", false),
+            ("nanobot", SOCKET, true),
+            ("nanobot", "whatsapp: {}", true),
+            ("nanobot", "signal: {account: '+15550100', server: 'http://a.test:81'}", true),
+            ("nanobot", teams.as_str(), true),
+            ("nanobot", WEBHOOKS, false),
+            ("nanobot", MATRIX, false),
+        ] {
+            let name = channel.split(':').next().unwrap();
+            let mut text = manifest(runtime, channel, &accepting("other"));
+            if is_lossy {
+                assert_refused(&text, &format!("may_lose_messages: [other, {name}]")).await;
+                text = manifest(runtime, channel, &accepting(name));
+            }
+            let planned = format!("{:?}", plan(bed, &text).await.unwrap());
+            assert!(!planned.contains("lacks a "), "{planned}");
+        }
+        let raw =
+            "{runtime: openclaw, config: {channels: {matrix: {encryption: true, allowFrom: [a]}}}}";
+        assert_refused(&format!("fleets: {{f: {{agents: {{a: {raw}}}}}}}"), "encrypted Matrix")
+            .await;
+
+        apply(bed, &manifest("nanobot", SOCKET, &accepting("slack"))).await.unwrap();
+        let unstated = manifest("nanobot", SOCKET, "config: {}");
+        assert_refused(&unstated, "may_lose_messages: [slack]").await;
+        // An earlier release has stored the same definition without the key.
+        store_without_fleet_config(bed).await;
+        let planned = format!("{:?}", plan(bed, &unstated).await.unwrap());
+        assert!(planned.contains("f/a lacks a stored path for Slack"), "{planned}");
+        let further = manifest("nanobot", &format!("{{{SOCKET}, whatsapp: {{}}}}"), "");
+        assert_refused(&further, "a promise for a linked WhatsApp").await;
+    });
+}
+
 /// Blocks the node of a bot with these channels, and checks the leader's decision in `status`.
 fn assert_remedy(channels: &str, expected: &str) {
     run(async |bed| {
         bed.join(v1::Role::Worker).await;
         bed.join(v1::Role::Worker).await;
         set_token(bed, "1:first").await;
-        apply(bed, &MANIFEST.replace("telegram: {token: chat, me: 4711}", channels)).await.unwrap();
+        let manifest = MANIFEST.replace(TELEGRAM, channels).replace("#fleet", &accepting("slack"));
+        apply(bed, &manifest).await.unwrap();
         bed.bring("f/a", 2).await;
         bed.node(2).set_sickness(Sickness { is_blocked: true, ..Sickness::default() });
         let decision = within(60, "a decision", async || {

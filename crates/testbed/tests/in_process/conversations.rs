@@ -101,7 +101,10 @@ fn every_node_gives_the_same_export_and_the_same_note_on_an_erasure() {
             let erase = EraseGuestRequest { name: agent_name("f/a"), guest: GUEST.into() };
             let erased = client.erase_guest(erase).await.unwrap().into_inner();
             assert_eq!((erased.earlier_state_days, erased.remains.len()), (7, 4), "{erased:?}");
-            assert!(erased.remains[1].contains("7 days as a state `left-"), "{erased:?}");
+            assert!(erased.remains[1].contains("replaced stay for 7 days"), "{erased:?}");
+            // The owner reads these sentences, and knows neither nodes nor commands.
+            let words: String = erased.remains.concat();
+            assert!(!["`", "node", "runtime"].iter().any(|it| words.contains(it)), "{words}");
         }
     });
 }
@@ -158,4 +161,19 @@ fn a_bad_guest_or_answer_reaches_no_agent() {
             assert_refused(&refused, Code::InvalidArgument, reason);
         }
     });
+}
+
+#[test]
+fn each_row_of_a_group_names_its_member() {
+    let stated = serde_json::json!({
+        "conversation": {"id": "slack:group:C1", "guest_name": "Regulars", "is_group": true},
+        "messages": [
+            {"author": "guest", "text": "Tea?", "guest": "slack:U1", "guest_name": "Ada\nBo"},
+            {"author": "owner", "text": "Yes"},
+        ],
+    });
+    let read: fleet_definition::history::Transcript = serde_json::from_value(stated).unwrap();
+    let rows: String = fleet_proto::csv::transcripts(&[read.into()], usize::MAX).unwrap();
+    let names: Vec<&str> = rows.lines().map(|it| it.split(",,").next().unwrap()).collect();
+    assert_eq!(names, [r#""slack:group:C1","slack:U1","Ada Bo""#, r#""slack:group:C1","","""#]);
 }

@@ -64,7 +64,8 @@ fn an_invitation_logs_one_browser_in_at_every_serving_node() {
             "INVITATION_USED"
         );
 
-        let maria = browser(bed, 2).with_header("cookie", cookie);
+        // A site beside the page can add a cookie that is not ASCII.
+        let maria = browser(bed, 2).with_header("cookie", &format!("a=ü; {cookie}"));
         let agent = json!({"name": "fleets/f/agents/a"});
         let stop = "/call/AgentService/StopAgent";
         assert_eq!(browser(bed, 2).post(stop, &agent).await.status, 401);

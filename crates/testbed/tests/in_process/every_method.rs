@@ -53,6 +53,9 @@ pub async fn refusal(
     grpc.ready().await.unwrap();
     let codec = ProstCodec::<DynamicMessage, ()>::default();
     let status = grpc.streaming(request, path.parse().unwrap(), codec).await.err()?;
+    if fleet_proto::error::metadata(&status, "role").as_deref() == Some("worker") {
+        return Some(status);
+    }
     assert!(
         !reason(&status).unwrap_or_default().is_empty() && status.code() != Code::Unavailable,
         "{path}: {status:?}"

@@ -4,7 +4,7 @@ use fleet_proto::v1::{
     GetTaskRequest, GrantRole, SendMessageRequest, SubmitTaskRequest,
     access_service_client::AccessServiceClient, task_service_client::TaskServiceClient,
 };
-use fleet_testbed::{Testbed, agent_name, http::Client, run, task_request, within};
+use fleet_testbed::{Outcome, Testbed, agent_name, http::Client, run, task_request, within};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -104,6 +104,30 @@ fn late_calls_for_a_customer_spare_the_next_one() {
         let neighbour = bed.grant("neighbour", GrantRole::Viewer, &["g"]).await;
         let neighbour = stating(&bed.node(1).public.with_bearer(&neighbour), &first);
         assert_eq!(refusal(&neighbour, GET, &other, 403).await, "NOT_ALLOWED");
+    });
+}
+
+#[test]
+fn the_repeat_of_a_chat_gets_no_reply_of_a_purged_agent() {
+    run(async |bed| {
+        let shop = back_end(bed).await;
+        let welcome = shop.with_header("idempotency-key", "welcome");
+        let chat = json!({"model": "f/a", "messages": [{"role": "user", "content": "hi"}]});
+        let sign_up_as = async |customer: &'static str| {
+            shop.post(APPLY, &sign_up(customer)).await.json(200);
+            bed.script("f/a", async move |_| Outcome::Reply(customer.into()));
+        };
+        let reply = async || {
+            let mut answer = welcome.post("/v1/chat/completions", &chat).await.json(200);
+            answer["choices"][0]["message"]["content"].take()
+        };
+        sign_up_as("first").await;
+        assert_eq!(reply().await, "first");
+        purge(&shop, "cancel").await;
+        sign_up_as("second").await;
+        assert_eq!(reply().await, "second");
+        purge(&shop, "again").await;
+        assert_eq!(welcome.post("/v1/chat/completions", &chat).await.status, 404);
     });
 }
 

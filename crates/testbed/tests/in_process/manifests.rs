@@ -278,6 +278,28 @@ fn a_manifest_beyond_the_limits_is_refused_before_any_step() {
 }
 
 #[test]
+fn no_mistyped_runtime_and_no_local_home_costs_a_running_agent_its_files() {
+    run(async |bed| {
+        let user = User::admin(bed);
+        let with =
+            |keys: &str| format!("fleets: {{f: {{agents: {{a: {{command: [cat], {keys}}}}}}}}}");
+        user.apply(&with("runtime: command")).await.unwrap();
+        for runtime in ["comand", "COMMAND"] {
+            let refusal = user.plan(&with(&format!("runtime: {runtime}"))).await.unwrap_err();
+            assert!(refusal.message().contains("there is no runtime"), "{refusal}");
+        }
+        assert_eq!(user.plan(&with("runtime: exec")).await.unwrap(), "CannotChangeAgent f/a");
+
+        let local: String = with("runtime: command, home: local");
+        assert_refused(user.apply(&local).await, "HOME_MODE_INVALID", "stop the agent first");
+        bed.stop_agent("f/a").await;
+        user.apply(&local).await.unwrap();
+        bed.start_agent("f/a").await;
+        user.apply(&with("runtime: command, home: local, priority: -1")).await.unwrap();
+    });
+}
+
+#[test]
 fn a_manifest_keeps_the_keys_that_an_upgrade_may_have_set() {
     run(async |bed| {
         let user = User::admin(bed);

@@ -1,5 +1,10 @@
 //! A wrong key, model, token or budget is named before a guest finds it.
 
+use std::sync::{
+    Arc,
+    atomic::{AtomicU16, Ordering::Relaxed},
+};
+
 use fleet_proto::{
     error::reason,
     host::Observation,
@@ -51,10 +56,25 @@ fn manifest(provider: &Server, model: &str, bot: &str) -> String {
     )
 }
 
+async fn offer_key(
+    bed: &Testbed,
+    value: &str,
+    allow_refused_key: bool,
+) -> Result<SetSecretResponse, Status> {
+    let (name, value) = ("fleets/f/secrets/key".into(), value.into());
+    let request = SetSecretRequest { name, value, allow_refused_key, ..Default::default() };
+    Ok(SecretServiceClient::new(bed.admin()).set_secret(request).await?.into_inner())
+}
+
 async fn set_key(bed: &Testbed, value: &str) -> SetSecretResponse {
-    let name = "fleets/f/secrets/key".into();
-    let request = SetSecretRequest { name, value: value.into(), ..Default::default() };
-    SecretServiceClient::new(bed.admin()).set_secret(request).await.unwrap().into_inner()
+    offer_key(bed, value, false).await.unwrap()
+}
+
+async fn assert_key_is_refused(bed: &Testbed, value: &str) {
+    let refusal: Status = offer_key(bed, value, false).await.unwrap_err();
+    assert_eq!(reason(&refusal).unwrap(), "KEY_REFUSED");
+    assert_has(refusal.message(), "route main fails with the new one");
+    assert!(!refusal.message().contains(value), "{refusal:?}");
 }
 
 async fn apply(bed: &Testbed, manifest: &str) -> Result<(), Status> {
@@ -83,7 +103,12 @@ fn a_mistyped_key_is_named_at_once() {
         assert!(set_key(bed, "right").await.route_trials.is_empty());
         for bot in ["", BOT] {
             apply(bed, &manifest(&provider, "m", bot)).await.unwrap();
-            let stored = set_key(bed, "rihgt").await;
+            assert_key_is_refused(bed, "rihgt").await;
+            pass(3).await;
+            assert!(bed.problem("ROUTE_BROKEN").await.is_none());
+            assert!(set_key(bed, "right").await.unchanged);
+
+            let stored = offer_key(bed, "rihgt", true).await.unwrap();
             assert_eq!(stored.route_trials["main"].state(), Trial::KeyRefused);
             assert_eq!(stored.breaks_bots, bot == BOT);
             wait_for(bed, "f/a", Reason::ModelFailing).await;
@@ -94,8 +119,40 @@ fn a_mistyped_key_is_named_at_once() {
             wait_for(bed, "f/a", Reason::Serving).await;
         }
         bed.stop_agent("f/a").await;
-        assert_eq!(set_key(bed, "wrong").await.route_trials["main"].state(), Trial::KeyRefused);
+        assert_key_is_refused(bed, "wrong").await;
         assert_eq!(provider.requests().last().unwrap().uri(), "/v1/models");
+    });
+}
+
+#[test]
+fn only_a_refusal_keeps_a_new_key_out() {
+    run(async |bed| {
+        let status: Arc<AtomicU16> = Arc::new(AtomicU16::new(200));
+        let of_provider: Arc<AtomicU16> = status.clone();
+        let provider = Server::start(move |_| {
+            let body = json!({"usage": {"prompt_tokens": 4, "completion_tokens": 2}}).to_string();
+            Response::builder().status(of_provider.load(Relaxed)).body(body).unwrap()
+        });
+        let provider: Server = provider.await;
+        set_key(bed, "first").await;
+        apply(bed, &manifest(&provider, "m", BOT)).await.unwrap();
+        for outage in [429, 500, 503] {
+            status.store(outage, Relaxed);
+            let stored = set_key(bed, &format!("key-{outage}")).await;
+            assert_eq!(stored.route_trials["main"].state(), Trial::Unavailable);
+        }
+
+        // The refusals of a key do not count once its account is paid.
+        status.store(402, Relaxed);
+        for _ in 0..8 {
+            assert_key_is_refused(bed, "unpaid").await;
+        }
+        status.store(200, Relaxed);
+        let calls: usize = provider.requests().len();
+        assert_eq!(set_key(bed, "unpaid").await.secret.unwrap().version, 5);
+        pass(5).await;
+        assert_eq!(provider.requests().len(), calls + 1);
+        assert!(bed.problem("ROUTE_BROKEN").await.is_none());
     });
 }
 

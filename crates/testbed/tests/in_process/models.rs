@@ -62,6 +62,47 @@ fn a_route_adds_the_key_and_ends_with_the_budget() {
 }
 
 #[test]
+fn the_test_call_of_a_key_is_on_no_bill() {
+    run(async |bed| {
+        let answer = json!({
+            "choices": [{"message": {"role": "assistant", "content": "OK"}}],
+            "usage": {"prompt_tokens": 40, "completion_tokens": 20},
+        });
+        let provider = Server::start(move |_| {
+            let head = Response::builder().header("content-type", "application/json");
+            head.body(answer.to_string()).unwrap()
+        })
+        .await;
+        let route = ModelRoute {
+            api: Api::Openai.into(),
+            url: format!("http://{}/v1", provider.address),
+            secret: "key".into(),
+            ..Default::default()
+        };
+        let models = [("main".into(), route)].into();
+        bed.create_fleet_with("f", Fleet { models, ..Fleet::default() }).await;
+        let request = fleet_testbed::agent_request("f/a", |spec| spec.model = "main/m".into());
+        bed.agents().create_agent(request).await.unwrap();
+        let node = bed.node(bed.wait_ready("f/a").await);
+        let name = "fleets/f/secrets/key".into();
+        let secret = SetSecretRequest { name, value: KEY.into(), ..Default::default() };
+        SecretServiceClient::new(bed.admin()).set_secret(secret).await.unwrap();
+        assert_eq!(provider.requests()[0].uri(), "/v1/chat/completions", "the trial of the key");
+
+        let agent = node.for_agents().with_bearer(&node.key_of("f/a"));
+        agent.post(PATH, &json!({"model": "own", "messages": []})).await.json(200);
+        let models = within(10, "the usage at the leader", async || {
+            let request = ListUsageRequest { parent: "fleets/f".into(), ..Default::default() };
+            let usage = UsageServiceClient::new(bed.admin()).list_usage(request).await.unwrap();
+            let models = usage.into_inner().agents.pop()?.models;
+            models.iter().any(|it| it.model == "own").then_some(models)
+        })
+        .await;
+        assert_eq!(models.len(), 1, "{models:?}");
+    });
+}
+
+#[test]
 fn the_first_call_after_a_new_key_waits_until_the_node_has_it() {
     run(async |bed| {
         let provider = Server::start(|_| Response::new(json!({"id": "c1"}).to_string())).await;

@@ -263,7 +263,10 @@ fn a_move_that_waits_is_listed_with_its_reason() {
         nodes.drain_node(drain).await.unwrap();
         let waiting =
             soon("move", || async { status(bed.admin()).await?.waiting_moves.pop() }).await;
-        assert_eq!([waiting.agent, waiting.cause], ["fleets/f/agents/a", "its node is drained"]);
+        assert_eq!(
+            [waiting.agent, waiting.cause],
+            ["fleets/f/agents/a", "its node is being drained"]
+        );
     });
 }
 

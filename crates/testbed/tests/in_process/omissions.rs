@@ -47,7 +47,9 @@ const OF_AGENT: &str = r#"{"description": "x"}
 {"secrets": ["s"], "secret_environment": {"S": "s"}}
 {"public_paths": {"/in": 1}, "stored_paths": ["/in"], "limit_senders": true}
 {"public_sockets": {"/ws": 1}}
+{"host_names": {"a.test": 1}}
 {"setup": {"command": "true"}}
+{"build": {"command": "true"}}
 {"open_ports": [1]}
 {"model": "m/x", "cost_per_day": "5", "cost_per_month": "5"}
 {"idle": "IDLE_DOZE"}"#;
@@ -133,6 +135,10 @@ async fn update_spec(
 #[test]
 fn only_a_request_with_a_version_erases_the_fields_that_it_lacks() {
     run(async |bed| {
+        let domain = Some(v1::Domain { host: "bots.test".into(), ..Default::default() });
+        let request = v1::SetDomainRequest { domain, ..Default::default() };
+        let mut domains = v1::domain_service_client::DomainServiceClient::new(bed.admin());
+        domains.set_domain(request).await.unwrap();
         bed.create_fleet("f").await;
         let route = json!({"api": "API_OPENAI", "url": "http://provider.invalid"});
         let fleet = json!({"name": "fleets/f", "models": {"m": route}});

@@ -42,6 +42,25 @@ fn only_references_that_a_node_can_fill_are_accepted() {
 }
 
 #[test]
+fn a_build_needs_the_inputs_and_variables_that_it_states() {
+    run(async |bed| {
+        let files = "files: {app/list: {text: a}, seed: {text: b, write: once}}";
+        let agent = |build: &str| format!("{EXEC}, {files}, build: {{command: make, {build}}}");
+        let good = agent("inputs: [app, app/list], variables: [PW, SHARED]");
+        assert_eq!(plan(bed, &good).await, Ok(vec![]));
+        for (build, said) in [
+            ("inputs: [absent]", "\"absent\" is not among the agent's files"),
+            ("inputs: ['app/*']", "without a pattern"),
+            ("inputs: [seed]", "without `once`"),
+            ("variables: [NOPE]", "the agent lacks NOPE"),
+        ] {
+            let why = plan(bed, &agent(build)).await.unwrap_err();
+            assert!(why.contains(said), "{why}");
+        }
+    });
+}
+
+#[test]
 fn references_that_nothing_fills_get_a_note() {
     run(async |bed| {
         let variable = |value: &str| format!("{EXEC}, env: {{A: '{value}'}}");

@@ -3,11 +3,15 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use fleet_proto::v1::{
-    GetClusterStatusRequest, GrantRole, Role, UncordonNodeRequest, agent_condition::Reason,
-    cluster_service_client::ClusterServiceClient, node_service_client::NodeServiceClient,
+    DeleteAgentRequest, GetClusterStatusRequest, GrantRole, Role, SubmitTaskRequest,
+    UncordonNodeRequest, agent_condition::Reason, cluster_service_client::ClusterServiceClient,
+    node_service_client::NodeServiceClient,
 };
 use fleet_runtime::Config;
-use fleet_testbed::{Defect, Sickness, Testbed, agent_request, http::Client, run_with, within};
+use fleet_testbed::{
+    Defect, Sickness, Testbed, agent_name, agent_request, http::Client, run, run_with,
+    task_request, within,
+};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -125,7 +129,13 @@ fn an_agent_whose_messages_fail_moves_and_only_its_reply_blames_the_node() {
         chat(&app, "f/a", "hello", json!({})).await.json(200);
         let blame = within(10, "the ban", async || bed.problem("NODE_FAILS_AGENTS").await).await;
         assert_eq!(blame.subject, bed.node(first).name());
+        assert!(blame.message.starts_with("f/a failed on"), "{blame:?}");
         assert_eq!(bed.problem("AGENT_MESSAGES_FAILING").await, None);
+
+        let delete = DeleteAgentRequest { name: agent_name("f/a"), ..Default::default() };
+        bed.agents().delete_agent(delete).await.unwrap();
+        let is_over = async || bed.problem("NODE_FAILS_AGENTS").await.is_none().then_some(());
+        within(90, "the end of the ban", is_over).await;
     });
 }
 
@@ -215,4 +225,31 @@ fn programs_that_fail_everywhere_hold_up_no_program_of_another_fleet() {
         let outage = waiting.iter().filter(|it| it.message.contains("outage"));
         assert_eq!(Vec::from_iter(outage.map(|it| it.agent.as_str())), ["fleets/f/agents/d"]);
     });
+}
+
+#[test]
+fn an_agent_that_keeps_crashing_is_one_lasting_problem_at_any_rhythm() {
+    for rhythm_s in [20, 70, 400] {
+        run(async |bed| {
+            bed.create_fleet("f").await;
+            bed.create_agent("f/a").await;
+            // The leader counts no crash from before its first look at the agent.
+            sleep(Duration::from_secs(rhythm_s)).await;
+            for crashes in 1..=3 {
+                wait_for(bed, "f/a", Reason::Serving).await;
+                let once = SubmitTaskRequest { attempts_max: 1, ..task_request("f/a", "crash") };
+                bed.wait_ended(&bed.submit(once).await).await;
+                for _ in 0..4 {
+                    sleep(Duration::from_secs(rhythm_s / 4)).await;
+                    let problem = bed.problem("AGENT_CRASHING").await;
+                    assert_eq!(problem.is_some(), crashes == 3, "{crashes}: {problem:?}");
+                }
+            }
+            let problem = bed.problem("AGENT_CRASHING").await.unwrap();
+            assert_eq!(problem.title, "f/a keeps crashing");
+            assert!(problem.message.contains("3 times") && problem.message.contains("exit code 1"));
+            sleep(Duration::from_secs(600)).await;
+            assert_eq!(bed.problem("AGENT_CRASHING").await, None);
+        });
+    }
 }

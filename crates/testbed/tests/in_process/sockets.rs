@@ -1,6 +1,9 @@
 //! The handshake of a WebSocket reaches only the paths of `public_sockets`, through any node.
 
-use fleet_proto::v1::{PlanManifestRequest, Role, manifest_service_client::ManifestServiceClient};
+use fleet_proto::v1::{
+    self, PlanManifestRequest, Role, domain_service_client::DomainServiceClient,
+    manifest_service_client::ManifestServiceClient,
+};
 use fleet_testbed::{
     agent_request,
     http::{Client, Server},
@@ -89,10 +92,14 @@ fn a_wrong_path_or_port_is_refused() {
 #[test]
 fn plan_warns_of_a_gateway_that_trusts_no_proxy() {
     run(async |bed| {
+        let domain = Some(v1::Domain { host: "bots.test".into(), ..Default::default() });
+        let request = v1::SetDomainRequest { domain, ..Default::default() };
+        DomainServiceClient::new(bed.admin()).set_domain(request).await.unwrap();
         for (keys, is_warned) in [
             ("public_sockets: {/: 0}", true),
             ("public_sockets: {/: 0}, config: {gateway: {trustedProxies: [127.0.0.1]}}", false),
             ("public_paths: {/in: 0}", false),
+            ("host_names: {claw.test: 0}", true),
         ] {
             let manifest =
                 format!("fleets: {{f: {{agents: {{a: {{runtime: openclaw, {keys}}}}}}}}}");

@@ -80,6 +80,9 @@ fn files_go_in_and_out_and_a_changed_or_expired_result_is_an_error() {
 
         let mut results = fs::read_dir(bed.node(1).home("f/a").join(".tasks/results")).unwrap();
         let path = results.next().unwrap().unwrap().path();
+        // The task of another caller could read this file.
+        let stored: Vec<u8> = fs::read(&path).unwrap();
+        assert!(!stored.windows(10).any(|it| it == &data[..10]));
         fs::write(&path, "changed").unwrap();
         assert_eq!(file("a/b").await.unwrap_err(), "RESULT_ALTERED");
         let after = vec![task.name.clone()];

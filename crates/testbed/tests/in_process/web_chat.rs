@@ -8,6 +8,7 @@ use fleet_testbed::{Testbed, agent_request, http::Server, run, within};
 use fleet_types::Timestamp;
 use hyper::Response;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::health::add_notifier;
 
@@ -23,7 +24,7 @@ fleets:
         runtime: nanobot
         model: main/m
         public_paths: {/chat: 0}
-        bot: {audience: everyone, call_person: true, channels: {web: {}}}
+        bot: {audience: everyone, channels: {web: {}}}
 "#;
 
 async fn start_bot(bed: &Testbed) {
@@ -88,6 +89,33 @@ fn a_look_stays_data_and_an_address_has_limits() {
 }
 
 #[test]
+fn a_visitor_learns_at_once_of_an_absent_bot_and_of_a_block() {
+    run(async |bed| {
+        start_bot(bed).await;
+        let visitor = bed.node(1).public.with_bearer(SECRET);
+        let began: Instant = Instant::now();
+        let page = visitor.get(CHAT).await;
+        assert!(began.elapsed().as_secs() <= 3, "{:?}", began.elapsed());
+        assert!(page.status != 200 && page.body.contains(r#"id="look">null<"#), "{page:?}");
+        let policy: &str = page.headers["content-security-policy"].to_str().unwrap();
+        assert!(policy.trim_end().ends_with("frame-ancestors 'self'"), "{policy}");
+        let framed = visitor.with_header("sec-fetch-dest", "iframe").get(CHAT).await;
+        assert!(framed.status != 200 && !framed.body.contains("<script"), "{framed:?}");
+
+        let port = Server::start(|request| {
+            let is_final: bool = request.body().contains("rude");
+            Response::new(json!({"is_stored": false, "is_final": is_final}).to_string())
+        })
+        .await;
+        bed.serve_port("f/a", 0, &port);
+        for (text, status) in [("rude", 403), ("late", 429)] {
+            let answer = visitor.post(CHAT, &json!({"id": SECRET, "text": text})).await;
+            assert_eq!(answer.status, status, "{text}");
+        }
+    });
+}
+
+#[test]
 fn the_status_names_visitors_who_are_turned_away() {
     run(async |bed| {
         bed.amend_reports("f/a", |report| {
@@ -114,8 +142,12 @@ fn a_notifier_hears_the_name_of_a_waiting_guest() {
             report.channels =
                 vec![v1::ChannelStatus { name: "web".into(), delivery, ..Default::default() }];
         });
-        let target = add_notifier(bed).await;
         start_bot(bed).await;
+        // The bot has no `call_person`, so these guests wait in a takeover.
+        for reason in ["GUESTS_WAITING", "OWNER_UNREACHABLE"] {
+            within(30, reason, async || bed.problem(reason).await).await;
+        }
+        let target = add_notifier(bed).await;
         let text = within(60, "a note", async || {
             target.requests().iter().find_map(|it| {
                 let body: Value = serde_json::from_str(it.body()).unwrap();

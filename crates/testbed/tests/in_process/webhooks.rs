@@ -42,6 +42,26 @@ fn a_webhook_reaches_only_public_paths_and_waits_for_a_start() {
     });
 }
 
+#[test]
+fn an_agent_that_never_answers_holds_only_its_share_of_the_listener() {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        let silence = || Response::builder().status(Server::SILENCE).body(String::new()).unwrap();
+        let port = Server::start(move |_| silence()).await;
+        bed.serve_port("f/a", 0, &port);
+        let request = agent_request("f/a", |it| it.public_paths = [("/in".into(), 0)].into());
+        bed.agents().create_agent(request).await.unwrap();
+        bed.wait_ready("f/a").await;
+        // Such a request takes 8 of the agent's 512 places.
+        let large = json!("x".repeat(250 << 10));
+        let node = bed.node(1);
+        let posts = (0..70).map(|_| Box::pin(node.public.post("/a/f/a/in", &large)));
+        let answers = futures::future::join_all(posts).await;
+        let count = |status: u16| answers.iter().filter(|it| it.status == status).count();
+        assert_eq!((count(504), count(503), port.requests().len()), (64, 6, 64));
+    });
+}
+
 /// The scripted host knows only the stated public paths.
 const CALLED_BOT: &str = r#"
 fleets:

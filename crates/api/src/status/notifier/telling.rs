@@ -14,7 +14,7 @@ use fleet_core::{
 };
 use fleet_proto::v1::{Problem, notifier::Kind};
 use fleet_runtime::{Timers, clock};
-use fleet_types::{NodeId, Timestamp};
+use fleet_types::NodeId;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -22,7 +22,7 @@ use super::{
     endings::{Endings, Present},
     held::Asked,
     message::Message,
-    news::{Editor, News, Patience, start_of},
+    news::{Editor, News, Patience},
     outages::Reports,
     waiting::{Heard, Names},
 };
@@ -39,9 +39,6 @@ const RETRY_MAX: Duration = Duration::from_secs(120);
 
 /// Longest pause that a target can ask for.
 const ASKED_MAX: Duration = Duration::from_secs(3_600);
-
-/// Time by which a takeover may precede the survey that finds the lost node, in milliseconds.
-const SURVEY_LAG_MS: u64 = 10_000;
 
 /// Most told problems in the replicated state. A new leader tells further problems again.
 const STORED_MAX: usize = 1_000;
@@ -76,9 +73,9 @@ impl Backoff {
 fn add_takeover(api: &Api, problem: &mut Problem) {
     let node = problem.subject.strip_prefix("nodes/").and_then(|id| id.parse().ok());
     let Some(node) = node.filter(|_| problem.reason == "NODE_FENCED") else { return };
-    let since = Timestamp(start_of(problem).0.saturating_sub(SURVEY_LAG_MS));
-    if let (ready, all @ 1..) = api.board.taken_over(NodeId(node), since) {
-        problem.message += &format!(". {ready} of its {all} agents run elsewhere again.");
+    let loss = api.raft.read(|state| api.last_loss(state, NodeId(node)));
+    if let Some(loss) = loss.filter(|it| it.is_current) {
+        problem.message += &format!(". {}", loss.summary);
     }
 }
 

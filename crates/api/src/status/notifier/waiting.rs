@@ -34,7 +34,7 @@ const LISTED_MAX: u8 = 20;
 
 /// Returns the number of a bot's waiting guests, and the beginning of the latest wait.
 pub(crate) fn waits_of(api: &Api, agent: &Agent) -> Option<(u64, Timestamp)> {
-    agent.spec.bot.as_ref().filter(|it| it.call_person)?;
+    agent.spec.bot.as_ref()?;
     api.observed.report_on(agent, |report| {
         let all = report.channels.iter().flat_map(|it| &it.delivery);
         let latest = all.clone().filter_map(|it| it.wait_time).map(time_of).max()?;

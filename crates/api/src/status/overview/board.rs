@@ -23,7 +23,7 @@ use fleet_types::{AgentId, FleetName, NodeId, Timestamp, limits::WATCHERS_MAX};
 use prometheus::{HistogramOpts, HistogramVec};
 use tokio::sync::{Notify, watch};
 
-use crate::status::{absences::Absences, listing, notifier::news::time_of};
+use crate::status::{absences::Absences, listing, notifier::news::time_of, returns::Returns};
 
 /// Most removed agents that the board remembers. A reader that is further behind gets a snapshot.
 const REMOVED_MAX: usize = 2_000;
@@ -55,6 +55,8 @@ pub(crate) struct Facts {
     /// Time for which that node had been silent when it was fenced, in milliseconds.
     silent_ms: Option<u64>,
     problem: &'static str,
+    /// Number of the agent's starts on its node; none without a report.
+    starts: Option<u32>,
     pub(super) load: Option<AgentLoad>,
 }
 
@@ -75,6 +77,7 @@ impl Facts {
                 Evidence::LeaseExpired { waited_ms } => Some(waited_ms),
                 _ => None,
             }),
+            starts: observed.report_on(agent, |it| it.starts),
             problem: kind.map_or("", |kind| kind.reason),
             load: observed.load(agent).filter(|_| state != State::Stopped),
         }
@@ -182,6 +185,8 @@ pub struct Board {
     survey_wanted: Notify,
     /// The agents that do not serve.
     pub(in crate::status) absences: Arc<Absences>,
+    /// The times at which agents served again after losses.
+    pub(crate) returns: Arc<Returns>,
     /// The times for which agents were away, by cause.
     pub(super) away_seconds: HistogramVec,
 }
@@ -202,6 +207,7 @@ impl Default for Board {
             readers: Places::new(WATCHERS_MAX),
             survey_wanted: Notify::new(),
             absences: Arc::default(),
+            returns: Arc::default(),
             away_seconds,
         }
     }
@@ -259,6 +265,10 @@ impl Board {
         let old = row.facts;
         // A new leader knows no states at first, so the first report is no change of the agent.
         if old.state != facts.state && (old.state != State::Unknown || row.state_since.is_some()) {
+            row.state_since = Some(now);
+        }
+        // A crash and the next start can both fall between two surveys.
+        if old.starts.zip(facts.starts).is_some_and(|(before, after)| before != after) {
             row.state_since = Some(now);
         }
         if old.state == State::Ready && (facts.state != State::Ready || old.place != facts.place) {
@@ -367,18 +377,6 @@ impl Board {
         picture.is_current.then(|| picture.all_problems.clone())
     }
 
-    /// Returns how many agents of a node were placed elsewhere since a time: those that are ready,
-    /// and all.
-    pub(crate) fn taken_over(&self, node: NodeId, since: Timestamp) -> (usize, usize) {
-        let picture = self.picture();
-        let facts = picture.rows.iter().map(|(_, row)| &row.facts);
-        let moved = facts
-            .filter(|it| it.former == Some(node) && it.place.is_some_and(|(_, at)| at >= since));
-        moved.fold((0, 0), |(ready, all), it| {
-            (ready + usize::from(it.state == State::Ready), all + 1)
-        })
-    }
-
     /// Begins the round of a reader at a position; none unless this node leads.
     pub(super) fn begin(&self, from: Position) -> Option<Round> {
         let picture = self.picture();
@@ -415,6 +413,7 @@ mod tests {
 
     fn survey(board: &Board, term: u64, agents: impl IntoIterator<Item = (usize, State)>) {
         let facts = |state| Facts {
+            starts: None,
             state,
             place: None,
             former: None,
@@ -432,6 +431,19 @@ mod tests {
         let round = board.begin(from).unwrap();
         let changed = board.changed(&round, Bound::Unbounded, |_| true, usize::MAX).unwrap();
         (round.to, (round.after == 0, changed.len(), round.removed.len()))
+    }
+
+    #[test]
+    fn the_time_of_a_state_begins_with_the_last_start() {
+        let board = Board::default();
+        survey(&board, 1, [(1, State::Ready)]);
+        let (_, mut row) = board.picture().rows.remove(0);
+        let ready: Facts = row.facts;
+        for (starts, now, since) in [(1, 5, None), (2, 7, Some(7)), (2, 9, Some(7))] {
+            let facts = Facts { starts: Some(starts), ..ready };
+            board.change(&mut row, facts, Timestamp(now), Timestamp(0));
+            assert_eq!(row.state_since, since.map(Timestamp));
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::{
     args::{Format, Global, seconds},
     client::call,
+    exit::TimedOut,
     lookup::{display_agent, parse_agent},
     output::{columns, escape::visible, print},
 };
@@ -72,12 +73,10 @@ fn line(action: &Action, is_wide: bool) -> String {
     visible(&format!("{time}  {agent:<20}  {node:<6}  {what:<15}  {digest:<8}  {tool}"))
 }
 
-fn warn_of(unasked: &[UnaskedNode]) {
-    for UnaskedNode { display_name, message } in unasked {
-        let node: String =
-            if display_name.is_empty() { "a node".into() } else { format!("node {display_name}") };
-        eprintln!("warning: {node} {message}, so actions may be missing");
-    }
+fn describe_gap(UnaskedNode { display_name, message }: &UnaskedNode) -> String {
+    let node: String =
+        if display_name.is_empty() { "a node".into() } else { format!("node {display_name}") };
+    format!("{node} {message}, so actions may be missing")
 }
 
 /// Prints a fleet's or an agent's actions as they happen, also across a change of the leader.
@@ -104,7 +103,7 @@ async fn follow(global: &Global, client: &Client, mut request: WatchActionsReque
             }
             if response.unasked_nodes != unasked {
                 unasked.clone_from(&response.unasked_nodes);
-                warn_of(&unasked);
+                unasked.iter().for_each(|it| eprintln!("warning: {}", describe_gap(it)));
             }
             request.resume_token.clone_from(&response.resume_token);
             if response.actions.is_empty() {
@@ -142,11 +141,11 @@ pub async fn show(global: &Global, client: &Client, args: Actions) -> Result<()>
         let rows = list.actions.iter().map(|it| cells(it, is_wide).to_vec());
         columns(&["TIME", "AGENT", "NODE", "WHAT", "DIGEST", "TOOL"], rows)
     })?;
-    warn_of(&list.unasked_nodes);
-    if list.actions.is_empty() {
+    let gaps: Vec<String> = list.unasked_nodes.iter().map(describe_gap).collect();
+    if list.actions.is_empty() && gaps.is_empty() {
         eprintln!("no action matches; the log has only the calls to models that pass a route");
     } else if list.omits_older && args.limit.is_none() {
         eprintln!("these are the latest {} actions; older ones exist", list.actions.len());
     }
-    Ok(())
+    if gaps.is_empty() { Ok(()) } else { Err(TimedOut(gaps.join("; ")).into()) }
 }

@@ -41,8 +41,8 @@ pub struct BotOptions {
     ///
     /// The keys token, app_token, password, app_secret and verify_token name secrets. The others
     /// are account, server, webhook, number, tenant, title, color, greeting, forget_after, origins,
-    /// me and invited. Repeat the last three for several values. No value has a comma. Other keys
-    /// keep their values.
+    /// groups, me and invited. Repeat the last four for several values. No value has a comma. Other
+    /// keys keep their values.
     #[arg(long = "channel", value_name = "NAME[,KEY=VALUE]...")]
     channels: Vec<String>,
     /// People whom the bot answers: me, invited or everyone [default: me]
@@ -161,10 +161,11 @@ fn write_channel(text: &str, bot: &mut Bot) -> Result<()> {
                 continue;
             }
             "forget_after" => bail!("{key} is there twice: state it once"),
-            "me" | "invited" | "origins" => {
+            "me" | "invited" | "groups" | "origins" => {
                 let ids = match key.as_str() {
                     "me" => &mut channel.me,
                     "invited" => &mut channel.invited,
+                    "groups" => &mut channel.groups,
                     _ => &mut channel.origins,
                 };
                 if is_first {
@@ -176,7 +177,7 @@ fn write_channel(text: &str, bot: &mut Bot) -> Result<()> {
             _ => bail!(
                 "{key} is no key: use token, app_token, password, app_secret, verify_token, \
                  account, server, webhook, number, tenant, title, color, greeting, forget_after, \
-                 origins, me or invited"
+                 origins, groups, me or invited"
             ),
         };
         ensure!(is_first, "{key} is there twice: state it once");

@@ -18,7 +18,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::{client::request_id, exit::describe, lookup::parse_agent};
+use crate::{client::request_id, commands::browser::browse, exit::describe, lookup::parse_agent};
 
 /// Most bytes in one message.
 const PART_BYTES: usize = 64 * 1024;
@@ -108,8 +108,8 @@ async fn carry(client: &Client, start: &ConnectionStart, local: TcpStream) -> Re
 
 /// Leads a browser to the control page, once.
 ///
-/// The address of the page contains the agent's token. The browser is started with a one-time code
-/// instead, because other users can see the arguments of a process.
+/// The address of the page contains the agent's token. The user gets a one-time code instead, which
+/// may appear in the terminal.
 struct Entrance {
     request: String,
     page: Mutex<Option<String>>,
@@ -144,20 +144,6 @@ impl Entrance {
     }
 }
 
-/// Starts the user's browser. Prints the address if there is none.
-pub fn browse(address: &str) {
-    let program = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
-    let program = std::env::var("BROWSER").unwrap_or_else(|_| program.into());
-    let started = tokio::process::Command::new(program)
-        .arg(address)
-        .stdout(std::process::Stdio::null())
-        .stderr(std::process::Stdio::null())
-        .spawn();
-    if started.is_err() {
-        eprintln!("no browser could be started; open this address, which works once:\n  {address}");
-    }
-}
-
 /// Listens on a local port, and carries each connection to the agent until the user ends the
 /// command.
 pub async fn run(client: &Client, args: Connect) -> Result<()> {
@@ -179,7 +165,9 @@ pub async fn run(client: &Client, args: Connect) -> Result<()> {
             !opened.page.is_empty(),
             "the runtime of agent {agent} has no control page"
         );
-        browse(&format!("http://{address}{ENTRANCE}{code}"));
+        let link: String = format!("http://{address}{ENTRANCE}{code}");
+        eprintln!("this link opens the control page once: {link}");
+        browse(&link).await;
     }
     let page = Mutex::new(args.open.then_some(opened.page));
     let entrance = Entrance { request: format!("GET {ENTRANCE}{code} "), page };

@@ -57,6 +57,12 @@ pub struct Definition {
     /// repeated
     #[arg(long = "public-socket", value_parser = public_path, value_name = "PATH[=NUMBER]")]
     pub public_sockets: Vec<(String, u32)>,
+    /// DNS name at which the cluster serves the agent over HTTPS, like app.example.com, or
+    /// app.example.com=2 for the agent's port number 2; may be repeated
+    ///
+    /// Every path of that port is then public. The cluster needs a domain, see `domain set`.
+    #[arg(long = "host-name", value_parser = public_path, value_name = "NAME[=NUMBER]")]
+    pub host_names: Vec<(String, u32)>,
     /// Port that other fleets on the agent's node may reach, with 0 for its first; may be repeated
     #[arg(long = "open-port", value_name = "NUMBER")]
     pub open_ports: Vec<u32>,
@@ -122,8 +128,7 @@ pub struct Definition {
 fn public_path(text: &str) -> Result<(String, u32), String> {
     let (path, number) = text.rsplit_once('=').unwrap_or((text, "0"));
     let number = number.parse();
-    let number =
-        number.map_err(|_| "expected PATH=NUMBER, like /in=2, with the number of a port")?;
+    let number = number.map_err(|_| "expected the number of a port after =, like /in=2")?;
     Ok((path.to_owned(), number))
 }
 
@@ -154,6 +159,7 @@ impl Definition {
         mask.set("limit_senders", &mut spec.limit_senders, self.limit_senders);
         let sockets = self.public_sockets.into_iter().collect();
         mask.extend("public_sockets", &mut spec.public_sockets, sockets);
+        mask.extend("host_names", &mut spec.host_names, self.host_names.into_iter().collect());
         mask.add("open_ports", &mut spec.open_ports, self.open_ports);
         mask.extend("labels", &mut spec.labels, unique("--label", self.labels)?);
         mask.set("version", &mut spec.version, self.version);

@@ -28,7 +28,7 @@ pub struct Delete {
     /// The agents.
     #[command(flatten)]
     pub named: Named,
-    /// Also erase stored webhooks, the HOME, its copies and its earlier states; this cannot be undone
+    /// Also erase logs, stored webhooks, and the HOME with all its copies; this cannot be undone
     ///
     /// Works for agents that were deleted earlier, too. A node that is down erases its files when it
     /// returns. A name that the cluster does not know gives the exit code 4.

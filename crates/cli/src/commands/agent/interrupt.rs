@@ -31,7 +31,6 @@ use crate::{
     client::{call, request_id, wait_for},
     commands::task::warn_of_interruption,
     lookup::{display_agent, get_agent, list_agents, node_name, parse_agent},
-    output::some_of,
 };
 
 /// Longest time for one call, in which the cluster waits for a copy or an idle moment.
@@ -141,14 +140,8 @@ pub async fn ready_agents(client: &Client) -> Result<Vec<Agent>> {
     Ok(agents)
 }
 
-/// Waits until moved agents are ready again. Only warns of agents that wait for a node.
-pub async fn wait_moved(client: &Client, mut names: BTreeSet<String>, wait: Wait) -> Result<()> {
-    let agents: Vec<Agent> = list_agents(client, None).await?.agents;
-    let unplaced = agents.iter().filter(|it| it.placement.is_none() && names.remove(&it.name));
-    let unplaced: Vec<String> = unplaced.map(|it| display_agent(&it.name)).collect();
-    if !unplaced.is_empty() {
-        eprintln!("warning: these agents do not run, and wait for a node: {}", some_of(&unplaced));
-    }
+/// Waits until moved agents are ready again.
+pub async fn wait_moved(client: &Client, names: BTreeSet<String>, wait: Wait) -> Result<()> {
     let moved = WaitForAgentsRequest { names: names.into_iter().collect(), ..Default::default() };
     wait_all(client, moved, wait.timeout).await
 }

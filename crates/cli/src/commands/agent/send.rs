@@ -23,7 +23,10 @@ use fleet_proto::{
     },
 };
 use fleet_text::Text;
-use fleet_types::limits::{self, ATTACHMENTS_BYTES_MAX, ATTACHMENTS_MAX};
+use fleet_types::{
+    SessionName,
+    limits::{self, ATTACHMENTS_BYTES_MAX, ATTACHMENTS_MAX},
+};
 use tokio::sync::Mutex;
 use tonic::Status;
 
@@ -56,6 +59,10 @@ pub struct Send {
     /// Name of the conversation to continue or to begin [default: the agent's main conversation]
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     session: String,
+    /// Speak to a bot as the guest test:NAME, for whom its tools really act
+    #[arg(long, value_name = "NAME", conflicts_with = "session")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    guest: Option<String>,
     /// Name of the agent inside, if one process runs several
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     to: String,
@@ -236,7 +243,11 @@ pub async fn send(global: &Global, client: &Client, args: Send) -> Result<()> {
         _ => read_text()?,
     };
     let is_plain: bool = !matches!(global.output, Format::Json | Format::Yaml);
-    let (session, to, request_id) = (args.session.clone(), args.to.clone(), request_id());
+    let session: String = match &args.guest {
+        Some(guest) => SessionName::of_test_guest(guest).into(),
+        None => args.session.clone(),
+    };
+    let (to, request_id) = (args.to.clone(), request_id());
     let mut request: SendMessageRequest =
         SendMessageRequest { name, text, session, to, request_id, ..Default::default() };
     let least = if files.is_empty() { DELIVERY_TIMEOUT_MIN } else { UPLOAD_TIMEOUT_MIN };

@@ -90,6 +90,7 @@ fn paths_with_ports(paths: &BTreeMap<String, u32>) -> String {
 }
 
 /// Returns the facts that the agent's owner stated.
+#[expect(clippy::too_many_lines, reason = "two lines for each field")]
 fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
     // The pattern has no `..`, so that the author of a new field decides whether to show it.
     let AgentSpec {
@@ -104,6 +105,7 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         stored_paths,
         limit_senders,
         public_sockets,
+        host_names,
         open_ports,
         labels: own_labels,
         node_labels,
@@ -130,18 +132,21 @@ fn stated(spec: &AgentSpec) -> Vec<(&'static str, String)> {
         description,
         bot,
         setup,
+        build,
     } = spec;
     let variables: Vec<&str> = environment.keys().map(String::as_str).collect();
     vec![
         ("description", description.clone()),
         ("runtime", format!("{runtime} {version}").trim_end().to_owned()),
         ("command", command_line(command)),
+        ("build", build.as_ref().map(super::setup::build_lines).unwrap_or_default()),
         ("setup", setup.as_ref().map(super::setup::lines).unwrap_or_default()),
         // Only the names, because the values may be secrets.
         ("environment", variables.join(" ")),
         ("secrets", labels(secret_environment)),
         ("own secrets", secrets.join(", ")),
         ("files", output::files(files.as_ref())),
+        ("host names", paths_with_ports(host_names)),
         ("public paths", paths_with_ports(public_paths)),
         ("stored paths", stored_paths.join(" ")),
         ("senders", if *limit_senders { "a tenth of the queue each" } else { "" }.into()),

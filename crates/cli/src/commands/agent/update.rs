@@ -58,6 +58,9 @@ pub struct UpdateAgent {
     /// Close this path to WebSockets, and end those that are open; may be repeated
     #[arg(long, value_name = "PATH")]
     pub remove_public_socket: Vec<String>,
+    /// Stop serving the agent at this host name; may be repeated
+    #[arg(long, value_name = "NAME")]
+    pub remove_host_name: Vec<String>,
     /// Close this port to other fleets; may be repeated
     #[arg(long, value_name = "NUMBER")]
     pub remove_open_port: Vec<u32>,
@@ -93,6 +96,7 @@ fn request(args: UpdateAgent, mut agent: v1::Agent) -> Result<UpdateAgentRequest
     mask.remove("public_paths", &mut spec.public_paths, &args.remove_public_path);
     mask.drop("stored_paths", &mut spec.stored_paths, &args.remove_stored_path);
     mask.remove("public_sockets", &mut spec.public_sockets, &args.remove_public_socket);
+    mask.remove("host_names", &mut spec.host_names, &args.remove_host_name);
     mask.drop("open_ports", &mut spec.open_ports, &args.remove_open_port);
     mask.remove("labels", &mut spec.labels, &args.remove_label);
     mask.remove("node_labels", &mut spec.node_labels, &args.remove_node_label);

@@ -20,7 +20,10 @@ use super::local::{content, taken};
 use crate::{
     args::Global,
     client::{call, client_by_config},
-    output::file::{directory_of, save},
+    output::{
+        file::{directory_of, save},
+        scratch::Remover,
+    },
 };
 
 /// Directory of the backups that the daily timer makes.
@@ -76,6 +79,7 @@ pub async fn run(global: &Global, file: Option<PathBuf>, config: &Path) -> Resul
     // The file disappears if the command fails. Only its owner can read it.
     let new = tempfile::Builder::new().prefix(".backup-").tempfile_in(&directory);
     let mut new = new.with_context(|| format!("creating a file in {}", directory.display()))?;
+    let _remover: Remover = Remover::of(new.path())?;
     let (patient, request) = (client.with_attempt(COPYING), CreateBackupRequest {});
     let pieces = call!(patient, BackupServiceClient::create_backup, request).await?;
     write(pieces, &mut new)

@@ -2,8 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::Permissions,
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
@@ -12,7 +10,6 @@ use clap::Parser;
 use fleet_control::backup::{Backup, catalog::Catalog};
 use fleet_server::restore::rehearse;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use super::{
     Credentials,
@@ -21,7 +18,7 @@ use super::{
 };
 use crate::{
     args::Global,
-    output::{age, columns, number_of, print_json, size},
+    output::{age, columns, number_of, print_json, scratch::Scratch, size},
 };
 
 /// Number of lines that report the progress of a large download.
@@ -48,13 +45,6 @@ pub struct Check {
     pub credentials: Credentials,
 }
 
-fn private_folder(parent: &Path) -> std::io::Result<TempDir> {
-    tempfile::Builder::new()
-        .prefix("fleet-cluster-check-")
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir_in(parent.canonicalize()?)
-}
-
 /// Downloads all HOMEs, and returns those that a restore would lack, each with the reason.
 fn lacking(source: &Source, scratch: &Path) -> Result<BTreeMap<String, String>> {
     let Catalog { homes, failed, .. } = &source.catalog;
@@ -75,9 +65,10 @@ fn lacking(source: &Source, scratch: &Path) -> Result<BTreeMap<String, String>> 
 
 /// Restores a backup into a temporary folder, and fails unless the state and all HOMEs arrive.
 pub fn run(global: &Global, location: &str, args: &Check) -> Result<()> {
-    let scratch: TempDir = private_folder(&args.scratch).with_context(|| {
-        format!("--scratch: cannot write to {}; name another folder", args.scratch.display())
-    })?;
+    let scratch: Scratch =
+        Scratch::new(&args.scratch, "fleet-cluster-check-").with_context(|| {
+            format!("--scratch: cannot write to {}; name another folder", args.scratch.display())
+        })?;
     let (backup, source): (Backup, Source) =
         source::fetch(location, args.backup.as_deref(), &args.credentials, Some(scratch.path()))?;
     backup.keys(&source.code)?;

@@ -148,6 +148,11 @@ pub fn fetch(
     }
     let mut later: Vec<Stored> = listing.backups();
     later.retain(|it| it.cluster == stored.cluster && it.serial > stored.serial);
-    let origin: Origin = Origin { repository, snapshot: stored.snapshot, is_named: id.is_some() };
+    let origin: Origin = Origin {
+        repository,
+        snapshot: stored.snapshot,
+        is_named: id.is_some(),
+        is_on_own_disk: restic.is_on_own_disk(),
+    };
     Ok((backup, Source { id: short_id(&origin.snapshot), origin, restic, catalog, code, later }))
 }

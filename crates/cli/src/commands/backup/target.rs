@@ -32,6 +32,9 @@ pub struct To {
     /// Time between two backups, like 15m or 6h [default: as before, or 1h]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub every: Option<u64>,
+    /// Accept a folder on a voter's own disk, although the backups are lost with that machine
+    #[arg(long)]
+    pub allow_own_disk: bool,
     /// Keep this many of the latest backups [default: as before, or 3]
     #[arg(long, value_name = "N")]
     pub keep_last: Option<u32>,
@@ -144,7 +147,12 @@ pub async fn set(global: &Global, client: &Client, args: &To) -> Result<()> {
     let credentials = Some(args.credentials.read(&args.location)?);
     let present = ask(client).await?.status.and_then(|status| status.target);
     let target = Some(args.target(present.unwrap_or_default()));
-    let request = SetBackupTargetRequest { target, credentials, request_id: request_id() };
+    let request = SetBackupTargetRequest {
+        target,
+        credentials,
+        request_id: request_id(),
+        allow_own_disk: args.allow_own_disk,
+    };
     eprintln!("checking the target from every voter");
     let voters = voters(global, client).await?.with_attempt(TARGET_MAX);
     let answer = call!(voters, BackupServiceClient::set_backup_target, request).await?;

@@ -152,10 +152,14 @@ fn download(restore: &mut restore::Restore, source: Source) -> Result<Report> {
             eprintln!("{here} of {all} are here");
         }
     };
+    let from: &str = &origin.repository.location;
+    let target: String = match restore.kept_target(&origin) {
+        Some(kept) => format!("{kept} as before, because {from} lies on this machine's own disk"),
+        None => format!("{from} with the credentials that you gave"),
+    };
     let mut lines: Vec<String> = vec![format!(
-        "New backups go to {} with the credentials that you gave, and the first one becomes the \
-         latest backup. All earlier backups stay for a week.",
-        origin.repository.location
+        "New backups go to {target}, and the first one becomes the latest backup. All earlier \
+         backups stay for a week."
     )];
     let downloaded: Downloaded = restore
         .download_homes(&restic, &catalog, origin, progress)

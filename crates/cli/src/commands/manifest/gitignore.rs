@@ -14,11 +14,11 @@ const ENTRIES_MAX: usize = 100_000;
 
 /// Returns the files and folders from the absolute path `source` down that Git does not ignore.
 ///
-/// The user's global rules do not count, so that a manifest has the same files for everybody.
+/// The user's global rules count, too, because many people name `.env` only there.
 pub(super) fn kept(source: &Path) -> Result<BTreeSet<PathBuf>> {
     let is_in_repository = source.ancestors().any(|folder| folder.join(".git").exists());
     let mut walk = WalkBuilder::new(source);
-    walk.hidden(false).ignore(false).git_global(false);
+    walk.hidden(false).ignore(false);
     // The rules of folders above a repository end at its root.
     walk.require_git(is_in_repository).filter_entry(|entry| entry.file_name() != ".git");
     let mut kept = BTreeSet::new();

@@ -136,6 +136,9 @@ pub struct List {
     /// List only tasks that wait for an approval
     #[arg(long, conflicts_with = "states")]
     needs_approval: bool,
+    /// List only requests that have been approved or declined, or have expired
+    #[arg(long, conflicts_with = "needs_approval")]
+    decided: bool,
     /// Most tasks to list; 0 for all
     #[arg(short = 'n', long, default_value_t = 100, value_name = "COUNT")]
     limit: usize,
@@ -239,14 +242,15 @@ async fn chosen(client: &Client, args: &List) -> Result<ListTasksResponse> {
     let limit = if args.limit == 0 { usize::MAX } else { args.limit };
     let states: Vec<i32> = args.states.iter().map(|it| State::from(*it).into()).collect();
     let mut request = ListTasksRequest { parent: "fleets/-".into(), states, ..Default::default() };
-    let needs_approval: bool = args.needs_approval;
+    let List { needs_approval, decided, .. } = *args;
     request.needs_approval = needs_approval;
+    request.decided = decided;
     let Some(of) = args.of.as_ref().or(args.named.as_ref()) else {
         return Ok(list(client, request, limit).await?);
     };
     if let Ok(name) = parse_task(of) {
         let states: Vec<i32> = request.states.clone();
-        let of_batch = ListTasksRequest { states, needs_approval, ..named(&name) };
+        let of_batch = ListTasksRequest { states, needs_approval, decided, ..named(&name) };
         match list(client, of_batch, limit).await {
             // The name of an agent can look like an id.
             Ok(found) if found.tasks.is_empty() && of.parse::<Group>().is_ok() => {}

@@ -4,7 +4,7 @@ use fleet_proto::{
     resource::shortened,
     v1::{
         Task, TaskCounts, TokenCounts, ToolCall,
-        task::{Reason, State},
+        task::{Reason, State, Told},
     },
 };
 use prost_types::Timestamp;
@@ -14,9 +14,17 @@ use crate::{
     output::{self, age, columns, number_of, passed, short, since},
 };
 
+/// Most characters of a call's arguments in a list.
+const LISTED_CHARS_MAX: usize = 60;
+
+/// Returns whether a call of a tool may have been done. Whoever read "failed" would repeat it.
+fn is_in_doubt(task: &Task) -> bool {
+    !task.tool.is_empty() && matches!(task.reason(), Reason::OutcomeUnknown | Reason::Recovered)
+}
+
 /// Returns the state of a task as one word.
 pub fn state(task: &Task) -> String {
-    short(task.state().as_str_name())
+    if is_in_doubt(task) { "unknown".into() } else { short(task.state().as_str_name()) }
 }
 
 /// Returns the agent of a task, or its group while any member may still get the task.
@@ -39,6 +47,7 @@ pub(super) fn progress(task: &Task) -> String {
             format!("runs at {agent} on {}, attempt {}", task.node_display_name, task.attempts)
         }
         State::Succeeded => format!("of {agent} has succeeded"),
+        State::Failed if is_in_doubt(task) => format!("of {agent} has an unknown outcome"),
         State::Failed => format!("of {agent} has failed"),
         State::Cancelled => format!("of {agent} was cancelled"),
         _ if task.state_message.is_empty() => format!("of {agent} waits"),
@@ -122,7 +131,12 @@ fn approval(task: &Task) -> String {
 /// Returns what a reader must know before relying on the result of a task.
 pub(super) fn notes(task: &Task) -> Vec<String> {
     let is_call: bool = !task.tool.is_empty();
+    let equal: String = format!(
+        "equals the approved request {}, which was or may have been done",
+        shortened(&task.equal_task)
+    );
     let notes = [
+        (!task.equal_task.is_empty(), equal.as_str()),
         (task.texts_hidden && !is_call, "the texts are hidden; they need the role deployer"),
         (task.texts_hidden && is_call, "the call is hidden; it needs a grant with `--may approve`"),
         (
@@ -191,6 +205,27 @@ fn took(task: &Task) -> String {
     }
 }
 
+/// Returns the title of a task, or the tool with the arguments and the guest of its call.
+fn subject(task: &Task) -> String {
+    let Some(ToolCall { arguments, guest, .. }) = &task.tool_call else {
+        return if task.title.is_empty() { "-".into() } else { task.title.clone() };
+    };
+    let rest: &str = if arguments.chars().count() > LISTED_CHARS_MAX { "…" } else { "" };
+    let asker: String = if guest.is_empty() { String::new() } else { format!(" for {guest}") };
+    revealed(&format!("{} {arguments:.LISTED_CHARS_MAX$}{rest}{asker}", task.tool))
+}
+
+/// Returns what a list says about the state of a task.
+fn remarks(task: &Task) -> String {
+    let is_untold: bool = !task.tool.is_empty() && task.told() == Told::Failed;
+    let all: [&str; 3] = [
+        &task.state_message,
+        if task.equal_task.is_empty() { "" } else { "equals an approved request" },
+        if is_untold { "tell the guest yourself" } else { "" },
+    ];
+    Vec::from_iter(all.into_iter().filter(|it| !it.is_empty())).join("; ")
+}
+
 /// Returns a row for each task.
 pub(super) fn table(tasks: &[Task], wide: bool) -> String {
     let mut header = vec!["TASK", "AGENT", "STATE", "ATTEMPTS", "AGE", "TOOK"];
@@ -219,8 +254,7 @@ pub(super) fn table(tasks: &[Task], wide: bool) -> String {
             ];
             row.extend(more.map(|cell| if cell.is_empty() { "-".into() } else { cell }));
         }
-        row.push(if task.title.is_empty() { "-".into() } else { task.title.clone() });
-        row.push(task.state_message.clone());
+        row.extend([subject(task), remarks(task)]);
         row
     };
     columns(&header, tasks.iter().map(row))
@@ -304,6 +338,24 @@ mod tests {
         assert!(shown.ends_with(expected), "{shown}");
         let parsed = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
         assert_eq!(parsed(expected), parsed(&arguments));
+    }
+
+    #[test]
+    fn a_list_names_the_call_and_never_calls_a_doubt_a_failure() {
+        let (arguments, guest) = (r#"{"euros":5}"#.into(), "web:ab".into());
+        let task = Task {
+            state: State::Failed.into(),
+            reason: Reason::OutcomeUnknown.into(),
+            told: Told::Failed.into(),
+            tool: "refund".into(),
+            tool_call: Some(ToolCall { arguments, guest, ..ToolCall::default() }),
+            ..Task::default()
+        };
+        let shown: String = table(std::slice::from_ref(&task), false);
+        for part in [" unknown ", r#"refund {"euros":5} for web:ab"#, "tell the guest yourself"] {
+            assert!(shown.contains(part), "{shown}");
+        }
+        assert!(!format!("{shown}{}{}", sheet(&task), progress(&task)).contains("failed"));
     }
 
     #[test]

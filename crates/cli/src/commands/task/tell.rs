@@ -45,6 +45,9 @@ pub fn progress(task: &Task) -> String {
         }
         Told::Sent => "yes".into(),
         Told::Nothing => "there was nothing to say".into(),
+        Told::Failed if !task.tool.is_empty() => {
+            format!("NO, so tell the guest yourself: {}", task.tell_failure)
+        }
         Told::Failed => format!("FAILED: {}", task.tell_failure),
     }
 }

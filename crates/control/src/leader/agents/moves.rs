@@ -115,7 +115,8 @@ impl Mover {
         // A node that never got the HOME has nothing to copy.
         let lacks_home = cause == Cause::Failure && leader.copies.awaited_source(agent).is_some();
         if !lacks_home && !leader.copies.ask_for_copy(agent, to) {
-            return Some(Delay::Copy(to));
+            let of_build: Option<String> = leader.copies.builds.describe_move(state, agent, to);
+            return Some(of_build.map_or(Delay::Copy(to), Delay::Work));
         }
         // Only a drain waits for work, because the work of a failing agent fails or hangs.
         let turns = (cause == Cause::Drain).then_some(&leader.observed.turns)?;

@@ -11,7 +11,7 @@ use fleet_core::{
     },
 };
 use fleet_runtime::clock;
-use fleet_types::limits::EVICTIONS_MAX;
+use fleet_types::{Timestamp, limits::EVICTIONS_MAX};
 
 use crate::leader::{
     Leader,
@@ -37,12 +37,22 @@ pub(in crate::leader) fn service(leader: &Leader, state: &State, agent: &Agent) 
     Service::of(&condition, is_curable && state.retries_parked())
 }
 
+/// Identifies an agent's latest crash. An exit for a repair is a normal step of an upgrade.
+fn last_crash(leader: &Leader, agent: &Agent) -> Option<Timestamp> {
+    leader.observed.report_on(agent, |report| {
+        // After a kill in a planned stop, the log no longer tells a new leader that an exit is old.
+        let exit = report.restarted.as_ref().filter(|_| report.killed.is_none())?;
+        (!exit.is_for_repair).then_some(Timestamp(exit.at_ms))
+    })?
+}
+
 fn decide(leader: &Leader, state: &State, relocation: &mut Relocation) -> Decisions {
     let facts = Facts {
         now: clock::cluster_now(),
         steady_ms: clock::raw_ms(),
         failing_ms: leader.timers.failing_after_ms,
         service: &|agent| service(leader, state, agent),
+        last_crash: &|agent| last_crash(leader, agent),
         setbacks: &leader.copies.ways().setbacks,
     };
     let mut decisions = relocation.pass(state, &facts);

@@ -5,5 +5,6 @@
 //! - `backups/` makes backups to the target.
 
 pub mod backups;
+pub(super) mod builds;
 pub mod copies;
 pub(super) mod lists;

@@ -95,9 +95,9 @@ fn result(verdict: Verdict, message: impl Into<String>) -> ModelTrial {
     ModelTrial { state: verdict.into(), message: message.into() }
 }
 
-/// Returns the result of a call that has not ended.
+/// Returns the result of a trial whose model has answered, and whose gateway has yet to answer.
 pub fn pending() -> ModelTrial {
-    result(Verdict::Pending, "the provider has not answered yet")
+    result(Verdict::Pending, "the provider has answered, and the bot's own turns follow")
 }
 
 fn should_run(agent: &Agent) -> bool {
@@ -146,6 +146,8 @@ impl Record {
 pub struct Results {
     records: Mutex<BTreeMap<AgentId, Record>>,
     slots: Mutex<BTreeMap<FleetName, Arc<Semaphore>>>,
+    /// The questions that the bots of each node are answering, by `fleet/agent`.
+    steps: Mutex<BTreeMap<NodeId, BTreeMap<String, String>>>,
 }
 
 impl Results {
@@ -156,7 +158,29 @@ impl Results {
         let is_current =
             |it: &&Record| it.uid == agent.uid && it.settings.model == agent.spec.model;
         let record = records.get(&agent.id).filter(is_current)?;
-        Some(record.end.get().map_or_else(pending, |(trial, _)| trial.clone()))
+        let ended: Option<&ModelTrial> = record.end.get().map(|(trial, _)| trial);
+        // The tests of a change may begin after the model has answered.
+        if ended.is_none_or(|it| it.state() == Verdict::Answered)
+            && let Some(step) = self.step_of(agent)
+        {
+            return Some(result(Verdict::Pending, format!("the bot is answering {step}")));
+        }
+        Some(match ended {
+            Some(trial) => trial.clone(),
+            None if record.definition.is_some() => pending(),
+            None => result(Verdict::Pending, "the provider has not answered yet"),
+        })
+    }
+
+    fn step_of(&self, agent: &Agent) -> Option<String> {
+        let steps = self.steps.lock().expect("no holder panics");
+        let of_node = steps.get(&agent.placement.as_ref()?.node).filter(|it| !it.is_empty())?;
+        of_node.get(&agent.id.to_string()).cloned()
+    }
+
+    /// Replaces the questions that the bots of a node are answering.
+    pub(in crate::leader) fn note_steps(&self, node: NodeId, steps: BTreeMap<String, String>) {
+        self.steps.lock().expect("no holder panics").insert(node, steps);
     }
 
     fn slots_of(&self, fleet: &FleetName) -> Arc<Semaphore> {
@@ -177,6 +201,19 @@ pub struct Trials<'a> {
     pub meters: &'a Meters,
 }
 
+/// A secret, and a value for it that is not stored yet.
+pub type Candidate<'a> = (&'a SecretName, &'a str);
+
+/// The subject of a trial.
+enum Tried<'a> {
+    /// A key. Its call is on no bill, because the operator of a fleet sets keys, not its owner.
+    Key(Option<Candidate<'a>>),
+    /// The model of a bot.
+    Model,
+    /// The gateway of a bot.
+    Gateway(GatewayTrial),
+}
+
 impl Trials<'_> {
     /// Prepares a call from `node` to the model of `payer`, or without a payer a free call.
     fn call(
@@ -186,7 +223,7 @@ impl Trials<'_> {
         route: &RouteName,
         node: NodeId,
         payer: Option<&Agent>,
-        gateway: Option<GatewayTrial>,
+        tried: Tried<'_>,
     ) -> BoxFuture<'static, ModelTrial> {
         let mut secrets = fleet.models.routes.get(route).into_iter().flat_map(ModelRoute::secrets);
         if let Some(secret) = secrets.find(|it| !state.has_value(fleet, it)) {
@@ -195,15 +232,25 @@ impl Trials<'_> {
             return std::future::ready(result(Verdict::KeyRefused, why)).boxed();
         }
         let model = payer.and_then(|it| it.spec.model.split_once('/')).unwrap_or_default().1;
+        let is_unbilled: bool = matches!(tried, Tried::Key(_));
+        let mut routes: FleetRoutes = routes_with_keys(state, fleet, self.keys);
+        if let Tried::Key(Some((secret, value))) = tried {
+            routes.secrets.insert(secret.to_string(), value.into());
+            if fleet.models.routes[route].secret.as_ref() == Some(secret) {
+                routes.keys.insert(route.to_string(), value.into());
+            }
+        }
+        let gateway = if let Tried::Gateway(trial) = tried { Some(trial) } else { None };
         let limit = if gateway.is_some() { GATEWAY_TIMEOUT } else { NODE_TIMEOUT };
         let request = TryModelRequest {
-            fleet: Some(routes_with_keys(state, fleet, self.keys)),
+            fleet: Some(routes),
             route: route.to_string(),
             agent: payer.map(|it| it.id.to_string()).unwrap_or_default(),
             model: model.into(),
             is_bot: payer.is_some_and(|it| it.spec.bot.is_some()),
             has_tools: payer.is_some_and(has_tools),
             gateway,
+            is_unbilled,
         };
         let record = state.nodes().get(&node);
         let name = record.map(|it| it.name.to_string()).unwrap_or_default();
@@ -231,6 +278,7 @@ impl Trials<'_> {
         fleet: &Fleet,
         route: &RouteName,
         own: NodeId,
+        candidate: Option<Candidate<'_>>,
     ) -> (BoxFuture<'static, ModelTrial>, bool) {
         let uses_route = |it: &&Agent| should_run(it) && it.spec.route().as_ref() == Some(route);
         let mut users: Vec<&Agent> = state.fleet_agents(&fleet.name).filter(uses_route).collect();
@@ -240,7 +288,7 @@ impl Trials<'_> {
         let mut placed = users.into_iter().filter(|it| it.placement.is_some());
         let payer = placed.find(|it| !budgets.is_spent(state, self.meters, it));
         let node = payer.and_then(|it| it.placement.as_ref()).map_or(own, |it| it.node);
-        (self.call(state, fleet, route, node, payer, None), has_bots)
+        (self.call(state, fleet, route, node, payer, Tried::Key(candidate)), has_bots)
     }
 
     /// Lets a ready bot whose model has answered take two turns, because a provider may refuse only
@@ -267,7 +315,8 @@ impl Trials<'_> {
         drop(records);
         let apology = bots::bot(bot).apology_in_force().into();
         let gateway = GatewayTrial { uid: agent.uid, definition, apology };
-        let call = self.call(state, fleet, &route, placement.node, Some(agent), Some(gateway));
+        let call =
+            self.call(state, fleet, &route, placement.node, Some(agent), Tried::Gateway(gateway));
         let slots = self.meters.trials.slots_of(&fleet.name);
         fleet_runtime::spawn(async move {
             let _slot = slots.acquire().await;
@@ -320,7 +369,7 @@ impl Trials<'_> {
             end.get_or_init(|| (result(Verdict::Pending, "its budget is spent"), Instant::now()));
             return;
         }
-        let call = self.call(state, fleet, &name, placement.node, Some(agent), None);
+        let call = self.call(state, fleet, &name, placement.node, Some(agent), Tried::Model);
         let slots = self.meters.trials.slots_of(&fleet.name);
         let is_local = matches!(route.provider, Provider::Agent(_));
         fleet_runtime::spawn(async move {

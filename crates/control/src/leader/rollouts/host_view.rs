@@ -4,12 +4,14 @@
 //! reads its secrets again when it is asked to. The leader needs the answers to change agents, and
 //! the API to say beforehand what a change costs.
 
+use std::sync::Arc;
+
 use fleet_core::{
     Agent, AgentSpec, Cost, Definition, State,
     model::Rollout,
-    scheduler::change::{Exit, Hosts, Report},
+    scheduler::change::{Exit, Hosts, Report, Unbuilt},
 };
-use fleet_definition::{Runtimes, config_merge};
+use fleet_definition::{Runtimes, config_merge, masking::without_restart_advice};
 use fleet_proto::{convert::api as convert, host::observation::Update, v1::agent::State as Seen};
 use fleet_types::{NodeId, Revision, SecretName, Timestamp};
 
@@ -36,13 +38,14 @@ pub struct HostView<'a> {
 }
 
 impl HostView<'_> {
-    /// Returns the time that an agent states for its stop, its setup and its start, in seconds.
+    /// Returns the time that an agent states for its stop, build, setup and start, in seconds.
     pub fn extra_start_seconds(state: &State, runtimes: &Runtimes, agent: &Agent) -> u64 {
         let of_fleet = state.fleets().get(&agent.id.fleet).map_or("", |fleet| &fleet.config);
         let spec = &agent.spec;
         runtimes.stated_start_timeout_s(&spec.runtime, [of_fleet, &spec.config])
             + fleet_definition::stopping::stated_stop_s([of_fleet, &spec.config])
             + spec.setup.as_ref().map_or(0, |setup| setup.seconds_max())
+            + spec.build.as_ref().map_or(0, |build| build.step.seconds_max())
     }
 
     fn secrets_in_bot_environment(&self, spec: &AgentSpec) -> Option<Vec<SecretName>> {
@@ -103,7 +106,9 @@ impl Hosts for HostView<'_> {
         let fleet = self.state.fleets().get(&agent.id.fleet);
         let is_ignored = has_failures && fleet.is_some_and(|it| self.state.trials_ignore_chats(it));
         let are_failures_new = if is_ignored { Some(false) } else { said.are_failures_new };
-        match (Report::of(&condition, &said.message, has_runner, are_failures_new), said.update()) {
+        // A restart resumes no change, and would only disturb the previous version.
+        let message: &str = without_restart_advice(&said.message);
+        match (Report::of(&condition, message, has_runner, are_failures_new), said.update()) {
             (parked @ Report::Parked(_), _) => parked,
             // The previous definition needs a restart, as for a parked agent.
             (_, Update::Failed) => Report::Parked(said.refusal),
@@ -130,6 +135,12 @@ impl Hosts for HostView<'_> {
     fn reload_cost(&self, agent: &Agent, old: &Definition, new: &Definition) -> Cost {
         let cost = self.secrets_cost(agent, old, new).max(self.config_cost(agent, old, new));
         cost.max(self.bot_cost(agent, old, new))
+    }
+
+    fn request_build(&self, agent: &Agent, spec: &Arc<AgentSpec>, node: NodeId) -> Option<Unbuilt> {
+        spec.build.as_ref()?;
+        let keepers: Vec<NodeId> = self.copies.keepers(self.state, agent).unwrap_or_default();
+        self.copies.builds.request_for_change(self.state, (agent, spec), node, &keepers)
     }
 
     fn is_resting(&self, agent: &Agent) -> bool {

@@ -11,6 +11,7 @@ use fleet_core::{
     HomeMode, NodeStatus, Operation, State,
     commands::{EndAttempt, StartAttempt},
     model::{Attempt, AttemptEnd, Task, TaskArchive, TaskState, TokenCounts},
+    rules::RULES_OF_LIVES,
     scheduler::tasks::gives_up,
 };
 use fleet_proto::convert::storage::get_archive;
@@ -29,7 +30,7 @@ use super::{
     prompt::Prompt,
 };
 use crate::{
-    auth::sealing::seal_text,
+    auth::{sealing::seal_text, secrets::result_key},
     leader::{Leader, RETRY},
     proposer::SMALL,
 };
@@ -221,6 +222,15 @@ impl Follower {
         self.poll(task, attempt, text, !may_have_begun, true).await
     }
 
+    /// Returns the key for the result of an attempt; an empty one while any node could not read the
+    /// encrypted result, because the HOME may move there.
+    fn result_key(&self, task: &Task, attempt: Attempt) -> Vec<u8> {
+        match self.leader.raft.read(|it| it.node_before_rules(RULES_OF_LIVES)) {
+            Some(_) => Vec::new(),
+            None => result_key(&self.leader.agent_token_key, task.id.0, attempt.revision.0),
+        }
+    }
+
     /// Returns the end of an attempt with the host's answer; none if the state has ended the
     /// attempt.
     async fn poll(
@@ -246,6 +256,7 @@ impl Follower {
             has_inputs: task.terms.inputs.is_some(),
             clean_workspace: task.terms.clean_workspace,
             keep_seconds: task.terms.keep_seconds(),
+            result_key: self.result_key(task, attempt),
             ..RunAttemptRequest::default()
         };
         let mut answered: Instant = Instant::now();

@@ -12,7 +12,9 @@ use fleet_types::{
 use crate::{
     capacity::Dimension,
     commands::{
-        Admission, Apply, Context, Outcome, agents::admission, hosting::bounds,
+        Admission, Apply, Context, Outcome,
+        agents::admission,
+        hosting::{bounds, host_names},
         replay::single_change,
     },
     model::{
@@ -50,7 +52,7 @@ pub struct CreateAgents {
 
 impl Apply for CreateAgents {
     fn min_rules(&self) -> u32 {
-        let of_agents = self.agents.iter().map(|it| it.spec.wants.home.min_rules());
+        let of_agents = self.agents.iter().map(|it| it.spec.min_rules());
         of_agents.fold(crate::rules::OLDEST_PEER, u32::max)
     }
 
@@ -175,9 +177,11 @@ pub(crate) fn check_drafts<'a>(
         return Err(Rejection::LimitReached { what: "agents", limit: AGENTS_MAX });
     }
     let mut names = BTreeSet::new();
+    let mut claims = Vec::new();
     for (fleet, drafts) in fleets {
         for draft in drafts {
             check(draft)?;
+            claims.extend(host_names::claims(fleet, &draft.name, &draft.spec));
             let id = AgentId { fleet: fleet.clone(), agent: draft.name.clone() };
             match state.agent(&id).map(|agent| agent.lifecycle) {
                 Some(Lifecycle::Deleting) => return Err(Rejection::AgentDeleting(id)),
@@ -190,6 +194,7 @@ pub(crate) fn check_drafts<'a>(
             }
         }
     }
+    host_names::check(state, claims.into_iter())?;
     admission::check(state, drafts, admission)
 }
 

@@ -35,8 +35,7 @@ pub struct CreateAll {
 
 impl Apply for CreateAll {
     fn min_rules(&self) -> u32 {
-        let of_agents =
-            self.agents.iter().flat_map(|(_, its)| its).map(|it| it.spec.wants.home.min_rules());
+        let of_agents = self.agents.iter().flat_map(|(_, its)| its).map(|it| it.spec.min_rules());
         self.fleets.iter().map(CreateFleet::min_rules).chain(of_agents).fold(OLDEST_PEER, u32::max)
     }
 

@@ -8,6 +8,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::Troubles,
     rejection::Rejection,
+    rules::{RULES_OF_CRASHES, needed_if},
     state::State,
 };
 
@@ -32,6 +33,13 @@ pub struct NoteTroubles {
 }
 
 impl Apply for NoteTroubles {
+    fn min_rules(&self) -> u32 {
+        let has_crashes = |TroubleNote { troubles, .. }: &TroubleNote| {
+            troubles.crashes.is_some() || troubles.failure.as_ref().is_some_and(|it| it.ran_ms > 0)
+        };
+        needed_if(self.notes.iter().any(has_crashes), RULES_OF_CRASHES)
+    }
+
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         if self.notes.len() > EVICTIONS_MAX {
             return Err(Rejection::LimitReached { what: "notes", limit: EVICTIONS_MAX });

@@ -3,8 +3,8 @@
 use fleet_types::AgentId;
 
 use crate::{
-    commands::{Apply, Context, Outcome},
-    model::{Desired, Lifecycle},
+    commands::{Apply, Context, Outcome, agents::set_agent_desired::record_order},
+    model::{AgentOrder, Desired, Lifecycle},
     rejection::Rejection,
     state::State,
 };
@@ -23,6 +23,7 @@ impl Apply for RestartAgent {
         if agent.lifecycle == Lifecycle::Deleting {
             return Err(Rejection::AgentDeleting(self.agent.clone()));
         }
+        record_order(state, context, &self.agent, AgentOrder::Restart);
         if let Some(agent) = agent.with_postponed(Desired::Running) {
             state.put_agent(agent);
             return Ok(Outcome::Done(revision));

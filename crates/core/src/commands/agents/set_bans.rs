@@ -8,6 +8,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Ban, BanCount},
     rejection::Rejection,
+    rules::{RULES_OF_CRASHES, needed_if},
     state::State,
 };
 
@@ -23,6 +24,11 @@ pub struct SetBans {
 }
 
 impl Apply for SetBans {
+    fn min_rules(&self) -> u32 {
+        let mut bans = self.bans.iter().chain(self.counts.iter().map(|it| &it.latest));
+        needed_if(bans.any(|it| it.witness.is_some()), RULES_OF_CRASHES)
+    }
+
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let mut node = state.require_node(self.node)?.clone();
         node.health.bans.clone_from(&self.bans);

@@ -68,6 +68,13 @@ pub(crate) fn check(state: &State, op: &RegisterNode) -> Result<(), Rejection> {
     if op.report.rules < RULES_OF_RESTING && state.agents().values().any(|it| stops(it)) {
         return Err(Rejection::TooOld(op.node));
     }
+    // An older host would start these agents without their builds.
+    let builds = |agent: &Agent| agent.possible_specs().any(|it| it.build.is_some());
+    if op.report.rules < crate::rules::RULES_OF_BUILDS
+        && state.agents().values().any(|it| builds(it))
+    {
+        return Err(Rejection::TooOld(op.node));
+    }
     // An older host would call these tools without an approval.
     let confirms = |agent: &Agent| {
         let mut tools = agent.possible_specs().flat_map(|it| &it.bot).flat_map(|bot| &bot.tools);

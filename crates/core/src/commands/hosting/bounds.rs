@@ -21,6 +21,7 @@ use alloc::{
 
 use fleet_types::{AgentName, FleetName, HostList, HostPattern, SecretName, units::rounded_size};
 
+use super::host_names;
 #[cfg(test)]
 use crate::mistakes::Mistake;
 use crate::{
@@ -105,6 +106,11 @@ fn check_spec(
         let has: String = format!("the network {}", spec.network.as_str());
         let excess: String = excess(has, "narrow its network");
         return Err(FleetRejection::exceeded("network", bounds.network.as_str(), excess));
+    }
+    if let Some((host, _)) = spec.host_names.iter().find(|it| !bounds.allows_host_name(&it.0)) {
+        let bound: String = format!("[{:.200}]", bounds.host_names.join(", "));
+        let excess: String = excess(format!("the host name {host}"), "remove the name");
+        return Err(FleetRejection::exceeded("host_names", bound, excess));
     }
     check_hosts(bounds, spec.allowed_hosts.as_ref(), excess)?;
     if bounds.allowed_hosts.is_some() {
@@ -219,6 +225,7 @@ pub(in crate::commands) fn check_edited(
     state: &State,
     draft: &FleetDraft<'_>,
 ) -> Result<(), Rejection> {
+    host_names::check(state, draft.agents.iter().flat_map(|it| host_names::claims_of(it)))?;
     let Fleet { name, models, priority, secrets, .. } = &draft.fleet;
     let Some(bounds) = &models.bounds else { return Ok(()) };
     check_defaults(state, name, models, *priority, secrets)?;

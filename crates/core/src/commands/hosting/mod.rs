@@ -3,6 +3,7 @@
 pub(super) mod authority;
 pub(super) mod bounds;
 pub(super) mod edit_bot;
+pub(super) mod host_names;
 pub(super) mod lives;
 mod provisioning;
 pub(super) mod purge_fleet;

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Returns each key of the bounds, and whether `bounds` allows more there than `most`.
-fn wider_keys(bounds: &Bounds, most: &Bounds) -> [(&'static str, bool); 9] {
+fn wider_keys(bounds: &Bounds, most: &Bounds) -> [(&'static str, bool); 10] {
     let exceeds = |amount: u64, most: u64| most > 0 && (amount == 0 || amount > most);
     let of_hosts = check_hosts(most, bounds.allowed_hosts.as_ref(), |has, _| has);
     [
@@ -40,6 +40,7 @@ fn wider_keys(bounds: &Bounds, most: &Bounds) -> [(&'static str, bool); 9] {
         ("shares", bounds.shares > most.shares.max(1)),
         ("network", bounds.network.is_wider_than(most.network)),
         ("allowed_hosts", of_hosts.is_err()),
+        ("host_names", bounds.host_names.iter().any(|it| !most.allows_host_name(it))),
     ]
 }
 

@@ -11,6 +11,7 @@ use crate::{
     commands::{Apply, Context, Outcome},
     model::{Grant, LoginSession, SitePart, SiteValue},
     rejection::Rejection,
+    rules::{RULES_OF_HOST_NAMES, needed_if},
     state::State,
 };
 
@@ -24,6 +25,10 @@ pub struct SetSite {
 }
 
 impl Apply for SetSite {
+    fn min_rules(&self) -> u32 {
+        needed_if(matches!(self.part, SitePart::Host(_)), RULES_OF_HOST_NAMES)
+    }
+
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {
         let revision = context.revision;
         state.put_site(SiteValue { part: self.part, sealed: self.sealed.clone(), revision });

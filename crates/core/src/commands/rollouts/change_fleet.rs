@@ -203,8 +203,8 @@ impl ChangeFleet {
 
 impl Apply for ChangeFleet {
     fn min_rules(&self) -> u32 {
-        let homes = self.agents.iter().map(|it| it.spec.wants.home).chain([self.wants.home]);
-        homes.map(|home| home.min_rules()).fold(self.models.min_rules(), u32::max)
+        let of_fleet: u32 = self.models.min_rules().max(self.wants.home.min_rules());
+        self.agents.iter().map(|it| it.spec.min_rules()).fold(of_fleet, u32::max)
     }
 
     fn apply(&self, state: &mut State, context: Context) -> Result<Outcome, Rejection> {

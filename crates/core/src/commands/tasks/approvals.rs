@@ -11,6 +11,7 @@
 //! # Guarantees
 //! - No held task begins, and no call leaves, without an approval in the log.
 //! - The first decision wins.
+//! - A guest has at most one open call with the same tool and arguments.
 //! - A call whose `attempts` is 0 has reached no server.
 
 use alloc::{boxed::Box, string::String, vec::Vec};
@@ -127,7 +128,8 @@ impl Apply for AdvanceCall {
         });
         let task: Task = task.ok_or(TaskRejection::Changed(self.task))?.clone();
         if !self.sealed.is_empty() {
-            state.put_text(TextKey::Result(task.id), &task.agent.fleet, &self.sealed, at);
+            let released: Timestamp = task.texts_age_from(at);
+            state.put_text(TextKey::Result(task.id), &task.agent.fleet, &self.sealed, released);
         }
         match self.step {
             CallStep::Leaving => state.put_task(Task { attempts: 1, ..task }, at),

@@ -13,7 +13,7 @@ use crate::{
     commands::{Apply, Context, Outcome, tasks::delegation},
     model::{Agent, Delegation, Lifecycle, Task, TaskState, TaskTerms, TextKey},
     rejection::{Rejection, TaskRejection},
-    rules::RULES_OF_TASKS,
+    rules::{RULES_OF_EQUAL_CALLS, RULES_OF_TASKS},
     state::State,
 };
 
@@ -190,6 +190,11 @@ impl Apply for SubmitTasks {
             }
             let reused = TaskRejection::KeyReused(self.fleet.clone(), self.id).into();
             return if is_same { Ok(Outcome::Repeated(context.revision)) } else { Err(reused) };
+        }
+        if context.rules >= RULES_OF_EQUAL_CALLS
+            && state.equal_calls(&self.terms).any(Task::is_open)
+        {
+            return Ok(Outcome::Repeated(context.revision));
         }
         if let Some(node) = state.node_before_rules(RULES_OF_TASKS) {
             return Err(Rejection::TooOld(node));

@@ -8,7 +8,7 @@ use fleet_types::{
     limits::STOPPED_PER_REQUEST,
 };
 
-use crate::model::{Bot, Edits, Fleet, Quota, Setup, Shared, Wants};
+use crate::model::{Bot, Build, Edits, Fleet, Quota, Setup, Shared, Wants};
 
 /// Specification of an agent, as its owner stated it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +41,9 @@ pub struct AgentSpec {
     /// Paths for WebSockets from outside the cluster, each once, with the number of the port that
     /// answers.
     pub public_sockets: Box<[(String, u16)]>,
+    /// DNS names at which the cluster serves the agent, sorted, with the number of the port that
+    /// answers.
+    pub host_names: Box<[(String, u16)]>,
     /// Numbers of the ports within its block that other fleets may reach, sorted.
     pub open_ports: Box<[u16]>,
     /// Number of ports in its block, a power of two.
@@ -77,6 +80,8 @@ pub struct AgentSpec {
     pub bot: Option<Box<Bot>>,
     /// Command that prepares the agent before it starts.
     pub setup: Option<Box<Setup>>,
+    /// Command that makes a read-only folder for the agent.
+    pub build: Option<Box<Build>>,
 }
 
 /// Treatment of an agent while it has nothing to do.
@@ -123,6 +128,7 @@ impl AgentSpec {
             stored_paths: Box::default(),
             limit_senders: false,
             public_sockets: Box::default(),
+            host_names: Box::default(),
             open_ports: Box::default(),
             ports,
             labels: Labels::default(),
@@ -140,6 +146,7 @@ impl AgentSpec {
             description: String::new(),
             bot: None,
             setup: None,
+            build: None,
         }
     }
 
@@ -324,6 +331,8 @@ pub enum PendingReason {
     NoLabels,
     /// The agent is strict, and no open node with the runtime can stop agents in time.
     NoFitNode,
+    /// The bot has a sandbox, and no open node that suits it otherwise can confine commands.
+    NoSandbox,
     /// Its node was lost while failover is paused, see [`MovePolicy`](crate::MovePolicy).
     MovesPaused,
     /// Open nodes have room, but the leader chose none of them.

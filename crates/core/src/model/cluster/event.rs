@@ -56,6 +56,17 @@ pub enum NodeNews {
     },
 }
 
+/// An order that a caller gives to one agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentOrder {
+    /// The agent is to run.
+    Start,
+    /// The agent is not to run.
+    Stop,
+    /// The agent is to end and start again.
+    Restart,
+}
+
 /// Reason why an agent must leave its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
@@ -109,7 +120,7 @@ pub enum RoleCause {
 pub(crate) enum EventGroup {
     /// First placements of new agents.
     Created,
-    /// Restarts after an exit.
+    /// Restarts after an exit, and the orders of callers.
     Restarted,
     /// All other events of agents.
     Agent,
@@ -139,6 +150,8 @@ pub enum EventKind {
     },
     /// The agent no longer has to leave the node.
     AgentKept,
+    /// A caller has started, stopped or restarted the agent.
+    AgentOrdered(AgentOrder),
     /// The agent was deleted.
     AgentDeleted,
     /// The new agent was placed elsewhere, although this node has the HOME of a deleted agent of
@@ -304,7 +317,9 @@ impl EventKind {
     pub(crate) fn group(&self) -> EventGroup {
         match self {
             Self::AgentPlaced { evidence: Evidence::First, .. } => EventGroup::Created,
-            Self::AgentRestarted { .. } | Self::AgentEnded { .. } => EventGroup::Restarted,
+            Self::AgentRestarted { .. } | Self::AgentEnded { .. } | Self::AgentOrdered(_) => {
+                EventGroup::Restarted
+            }
             Self::AgentPlaced { .. }
             | Self::AgentPending { .. }
             | Self::AgentEvicted { .. }

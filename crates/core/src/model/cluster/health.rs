@@ -90,6 +90,8 @@ pub struct Ban {
     pub kind: AgentKind,
     /// Time at which the leader lifts the ban.
     pub until: Timestamp,
+    /// Uid of that agent; none for a ban of an earlier release.
+    pub witness: Option<u32>,
 }
 
 /// The number of bans that a node has had for one kind, which decides the length of the next ban.

@@ -9,7 +9,7 @@ use fleet_types::{
 
 use crate::{
     model::{Health, Standing},
-    rules::{OLDEST_PEER, RULES_OF_COPY_LISTS},
+    rules::{OLDEST_PEER, RULES_OF_COPY_LISTS, RULES_OF_SANDBOXES},
 };
 
 /// Role of a node in Raft.
@@ -92,6 +92,13 @@ impl NodeReport {
     /// Returns whether the disk of the HOMEs is short of room.
     pub fn is_short_of_disk(&self) -> bool {
         self.degraded.iter().any(|why| why == Self::LOW_DISK)
+    }
+
+    /// Returns whether the node can run the commands of guests in sandboxes, which need all rules
+    /// of Landlock.
+    pub fn confines_guests(&self) -> bool {
+        self.rules >= RULES_OF_SANDBOXES
+            && !self.degraded.iter().any(|why| why.starts_with("Landlock"))
     }
 
     /// Returns all installed versions of a runtime, the newest first.

@@ -4,7 +4,10 @@ use alloc::{string::String, vec::Vec};
 
 use fleet_types::{RouteName, SecretName};
 
-use crate::model::AgentSpec;
+use crate::{
+    model::AgentSpec,
+    rules::{RULES_OF_GROUPS, RULES_OF_SANDBOXES, needed_if},
+};
 
 /// Settings that are the same for every gateway. Runtime definitions map them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -122,9 +125,16 @@ pub struct BotChannel {
     pub number: String,
     /// The organisation that has the bot's app, or empty.
     pub tenant: String,
+    /// Ids of the group chats in which the bot takes part, sorted.
+    pub groups: Vec<String>,
 }
 
 impl Bot {
+    /// Returns whether the bot takes part in a group chat.
+    pub fn has_groups(&self) -> bool {
+        self.channels.iter().any(|(_, it)| !it.groups.is_empty())
+    }
+
     /// Returns whether the bot can make a guest wait for its owner.
     pub fn needs_owner(&self) -> bool {
         self.call_person || self.tools.iter().any(|(_, it)| !it.confirm.is_empty())
@@ -194,6 +204,21 @@ impl Bot {
 }
 
 impl AgentSpec {
+    /// Returns the oldest version of the apply rules that can store this specification.
+    pub fn min_rules(&self) -> u32 {
+        let has_groups: bool = self.bot.as_deref().is_some_and(Bot::has_groups);
+        needed_if(has_groups, RULES_OF_GROUPS)
+            .max(needed_if(!self.host_names.is_empty(), crate::rules::RULES_OF_HOST_NAMES))
+            .max(needed_if(self.has_sandbox(), RULES_OF_SANDBOXES))
+            .max(needed_if(self.build.is_some(), crate::rules::RULES_OF_BUILDS))
+            .max(self.wants.home.min_rules())
+    }
+
+    /// Returns whether each conversation of the agent's bot has a sandbox.
+    pub fn has_sandbox(&self) -> bool {
+        self.bot.iter().flat_map(|bot| &bot.allow).any(|it| it == "sandbox")
+    }
+
     /// Returns the secrets that the channels of the agent's bot name.
     pub fn channel_secrets(&self) -> impl Iterator<Item = &SecretName> {
         let channels = self.bot.iter().flat_map(|bot| &bot.channels);

@@ -1,8 +1,8 @@
 //! The bounds that an admin sets for a fleet, and the defaults that a fleet gives its agents.
 
-use alloc::sync::Arc;
+use alloc::{string::String, sync::Arc, vec::Vec};
 
-use fleet_types::{HostList, ResourceLimits};
+use fleet_types::{HostList, ResourceLimits, host_name::covers};
 
 use crate::model::{Agent, AgentSpec, Fleet, Lifecycle, Models, Network};
 
@@ -27,6 +27,14 @@ pub struct Bounds {
     pub waiting_tasks: u32,
     /// Number of shares of the cluster's pools that the fleet may take. 0 stands for one share.
     pub shares: u32,
+    /// Host names that agents may have, sorted. Only a provisioner's bounds have wildcards.
+    pub host_names: Vec<String>,
+}
+
+impl Bounds {
+    pub(crate) fn allows_host_name(&self, name: &str) -> bool {
+        self.host_names.iter().any(|it| covers(it, name))
+    }
 }
 
 /// A resource whose sum over all agents has a bound.

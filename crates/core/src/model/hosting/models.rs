@@ -93,7 +93,9 @@ impl Models {
     /// Returns the oldest rules version whose voters can read these settings.
     pub fn min_rules(&self) -> u32 {
         let skips_fallbacks = self.routes.values().any(|it| it.options.refusals_skip_fallbacks);
+        let has_names: bool = self.bounds.as_ref().is_some_and(|it| !it.host_names.is_empty());
         needed_if(self.trials_ignore_chats || skips_fallbacks, RULES_OF_SETTINGS_AS_KEYS)
+            .max(needed_if(has_names, crate::rules::RULES_OF_HOST_NAMES))
             .max(needed_if(self.defaults.states_all, RULES_OF_STATED_NETWORKS))
     }
 

@@ -13,10 +13,12 @@ pub enum SitePart {
     Certificate,
     /// The login provider, which an admin sets.
     Provider,
+    /// The certificate of an agent's host name, by a hash of the name. The leader orders it.
+    Host(u64),
 }
 
 impl SitePart {
-    /// All parts.
+    /// All parts but the certificates of host names.
     pub const ALL: [Self; 3] = [Self::Domain, Self::Certificate, Self::Provider];
 
     /// Returns the name under which the part is stored.
@@ -25,7 +27,13 @@ impl SitePart {
             Self::Domain => "domain",
             Self::Certificate => "certificate",
             Self::Provider => "provider",
+            Self::Host(_) => "host",
         }
+    }
+
+    /// Returns the number that tells parts with the same name apart.
+    pub fn number(self) -> u64 {
+        if let Self::Host(number) = self { number } else { 0 }
     }
 }
 

@@ -167,6 +167,7 @@ impl Parts for AgentSpec {
             stored_paths,
             limit_senders,
             public_sockets,
+            host_names,
             open_ports,
             ports,
             labels,
@@ -184,6 +185,7 @@ impl Parts for AgentSpec {
             description,
             bot,
             setup,
+            build,
         } = self;
         chooser.field("spec.runtime", runtime, &other.runtime);
         chooser.field("spec.class", class, &other.class);
@@ -201,6 +203,7 @@ impl Parts for AgentSpec {
         chooser.field("spec.stored_paths", stored_paths, &other.stored_paths);
         chooser.field("spec.limit_senders", limit_senders, &other.limit_senders);
         chooser.pairs("spec.public_sockets", public_sockets, &other.public_sockets);
+        chooser.field("spec.host_names", host_names, &other.host_names);
         chooser.field("spec.open_ports", open_ports, &other.open_ports);
         offer_limits(limits, &other.limits, chooser);
         // Labels are one part, because a mixture of two sets could exceed their limit.
@@ -222,6 +225,7 @@ impl Parts for AgentSpec {
         // A bot is one part, because its audience and its channels must fit together.
         chooser.field("spec.bot", bot, &other.bot);
         chooser.field("spec.setup", setup, &other.setup);
+        chooser.field("spec.build", build, &other.build);
     }
 }
 
@@ -374,6 +378,7 @@ pub(crate) fn may_fail(part: &str) -> bool {
         "spec.stored_paths",
         "spec.limit_senders",
         "spec.public_sockets",
+        "spec.host_names",
         "spec.open_ports",
         "fleet.labels",
         "fleet.wants",

@@ -52,6 +52,7 @@ impl AgentSpec {
             stored_paths,
             limit_senders,
             public_sockets,
+            host_names,
             open_ports,
             ports,
             labels,
@@ -69,6 +70,7 @@ impl AgentSpec {
             description,
             bot,
             setup,
+            build,
         } = self;
         let Wants {
             requests,
@@ -101,6 +103,7 @@ impl AgentSpec {
             ("stored_paths", Free, *stored_paths != new.stored_paths),
             ("limit_senders", Free, *limit_senders != new.limit_senders),
             ("public_sockets", Free, *public_sockets != new.public_sockets),
+            ("host_names", Free, *host_names != new.host_names),
             ("open_ports", Free, *open_ports != new.open_ports),
             ("limits", Restart, *limits != new.limits),
             ("labels", Free, *labels != new.labels),
@@ -125,6 +128,7 @@ impl AgentSpec {
             ("description", Free, *description != new.description),
             ("bot", if is_edit { Reload } else { Restart }, *bot != new.bot),
             ("setup", Restart, *setup != new.setup),
+            ("build", Restart, *build != new.build),
         ];
         fields.into_iter().filter_map(|(name, cost, differs)| differs.then_some((name, cost)))
     }
@@ -169,7 +173,7 @@ mod tests {
 
     #[test]
     fn each_field_differs_alone_and_has_its_cost() {
-        let edits: [(&str, FieldCost, Edit); 25] = [
+        let edits: [(&str, FieldCost, Edit); 26] = [
             ("runtime", Fixed, |it| it.runtime = "other".parse().unwrap()),
             ("class", Fixed, |it| it.class = AgentClass::Pinned),
             ("ports", Fixed, |it| it.ports = 2),
@@ -187,6 +191,7 @@ mod tests {
             ("stored_paths", Free, |it| it.stored_paths = ["/in".into()].into()),
             ("limit_senders", Free, |it| it.limit_senders = true),
             ("public_sockets", Free, |it| it.public_sockets = [("/".into(), 0)].into()),
+            ("host_names", Free, |it| it.host_names = [("a.test".into(), 0)].into()),
             ("limits", Restart, |it| it.limits.processes = 9),
             ("labels", Free, |it| it.labels = labels()),
             ("priority", Free, |it| it.priority = 1),

@@ -58,7 +58,7 @@ pub enum TaskReason {
     GuestGone,
     /// The tool has reported an error.
     ToolFailed,
-    /// The tool's server may have got the call, and has not answered.
+    /// The tool's server may have acted on the call, and has not reported a success.
     OutcomeUnknown,
 }
 
@@ -125,7 +125,8 @@ pub struct Approval {
 pub struct TaskTerms {
     /// Name of the submitter. A grant's space follows after `#`, if the grant has one.
     pub submitter: String,
-    /// Keyed fingerprint of the request. The same key with another request is refused.
+    /// Keyed fingerprint of the request. The same key with another request is refused. A call of a
+    /// tool has that of its tool and arguments, or 0 before `RULES_OF_EQUAL_CALLS`.
     pub fingerprint: u64,
     /// Name of the conversation; empty for a conversation of the task's own.
     pub session: String,
@@ -355,6 +356,13 @@ impl Task {
     /// Returns whether the task is a call that the leader must still have made.
     pub fn is_approved_call(&self) -> bool {
         self.is_call() && self.approval.is_some() && self.is_open()
+    }
+
+    /// Returns whether the task is a call that has ended, and that may or may not have been done.
+    pub fn is_in_doubt(&self) -> bool {
+        // A recovered state may lack both the approval and the call.
+        self.is_call()
+            && matches!(self.reason, Some(TaskReason::OutcomeUnknown | TaskReason::Recovered))
     }
 
     /// Returns whether the leader must still pass the result on. A guest hears of any end.

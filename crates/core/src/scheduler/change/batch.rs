@@ -3,7 +3,7 @@
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 
 use super::{
-    Hosts, Report, Tally,
+    Hosts, Report, Tally, Unbuilt,
     contents::{Contents, is_layered},
     cost::cost,
     has_node,
@@ -50,8 +50,13 @@ pub(super) struct Left {
     pub(super) why: String,
 }
 
-/// An agent for whose new definition no node suits.
-pub(super) struct NoNode(pub(super) usize);
+/// Reason why a change cannot go on.
+pub(super) enum Halt {
+    /// No node suits the new definition of the agent at this position.
+    NoNode(usize),
+    /// The build of a new definition has failed, in these words.
+    BuildFailed(String),
+}
 
 /// Order in which agents get a change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,7 +150,7 @@ impl<H: Hosts> Batch<'_, H> {
     }
 
     /// Chooses the next agents of a running change.
-    pub(super) fn choose(&mut self, change: &Rollout, tally: &Tally) -> Result<Left, NoNode> {
+    pub(super) fn choose(&mut self, change: &Rollout, tally: &Tally) -> Result<Left, Halt> {
         let draft = self.draft;
         let most = match usize::from(change.at_once) {
             0 => draft.agents.len().div_ceil(PART_AT_ONCE),
@@ -212,7 +217,7 @@ impl<H: Hosts> Batch<'_, H> {
         position: usize,
         change: &Rollout,
         is_untried: bool,
-    ) -> Result<Result<RolledAgent, String>, NoNode> {
+    ) -> Result<Result<RolledAgent, String>, Halt> {
         let agent: &Agent = &self.draft.agents[position];
         let new = self.draft.with_change(agent, change.number);
         let old = self.draft.in_force(agent);
@@ -222,13 +227,24 @@ impl<H: Hosts> Batch<'_, H> {
             return Ok(Err(why));
         }
         let cost = cost(self.state, self.contents, self.hosts, agent, &old, &new);
-        let mut to = None;
-        if cost == Cost::Move {
-            let node = self.planner.choose(&agent.id.fleet, &new.spec).ok_or(NoNode(position))?;
-            if !self.hosts.may_leave(agent, node) {
-                return Ok(Err("waits until its next node has its HOME".into()));
-            }
-            to = Some(node);
+        let next = || self.planner.choose(&agent.id.fleet, &new.spec).ok_or(Halt::NoNode(position));
+        let to = (cost == Cost::Move).then(next).transpose()?;
+        // A new key waits for nothing, and the values of secrets repeat no build.
+        if cost >= Cost::Restart
+            && agent.desired == Desired::Running
+            && !change.is_secret
+            && let Some(node) = to.or(agent.placement.as_ref().map(|it| it.node))
+            && let Some(unbuilt) = self.hosts.request_build(agent, &new.spec, node)
+        {
+            return match unbuilt {
+                Unbuilt::Awaited(why) => Ok(Err(why)),
+                Unbuilt::Failed(why) => {
+                    Err(Halt::BuildFailed(format!("agent {}: {why}", agent.id)))
+                }
+            };
+        }
+        if to.is_some_and(|node| !self.hosts.may_leave(agent, node)) {
+            return Ok(Err("waits until its next node has its HOME".into()));
         }
         if cost >= Cost::Restart
             && let Some(why) = self.hosts.awaited_work(agent, change)

@@ -40,7 +40,9 @@ pub struct Effect {
 
 /// Returns whether the node of an agent does not suit its new specification.
 fn must_move(state: &State, agent: &Agent, new: &AgentSpec) -> bool {
-    let differs: bool = agent.spec.wants != new.wants || agent.spec.reserved() != new.reserved();
+    let differs: bool = agent.spec.wants != new.wants
+        || agent.spec.reserved() != new.reserved()
+        || agent.spec.has_sandbox() != new.has_sandbox();
     let Some(placement) = agent.placement.as_ref().filter(|_| differs) else { return false };
     let Some(node) = state.nodes().get(&placement.node) else { return false };
     let has_room = state.room(placement.node).cloned().is_some_and(|mut room| {

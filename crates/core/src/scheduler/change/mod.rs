@@ -18,6 +18,7 @@
 //! - All edits of a fleet share the limit of agents that may be down. New values of secrets have a
 //!   limit of their own, so that they never wait for an edit.
 //! - A change without progress stops after `Times::give_up_ms`, and says what it waited for.
+//! - An agent keeps its definition until the build of the new one has succeeded.
 //!
 //! # Example
 //! A fleet has 20 agents, and one agent gets a new command. That agent stays ready for 10 s, so two
@@ -36,6 +37,7 @@ use alloc::{
     collections::{BTreeMap, BTreeSet},
     format,
     string::String,
+    sync::Arc,
     vec::Vec,
 };
 
@@ -45,13 +47,13 @@ pub use cost::{Effect, effects};
 pub use watch::{Progress, Watch};
 
 use self::{
-    batch::{Batch, NoNode, waits_for},
+    batch::{Batch, Halt, waits_for},
     contents::Contents,
     watch::Health,
 };
 use crate::{
     commands::{ChangeStep, Operation, RollAgents, SteerChange},
-    model::{Agent, ChangeState, Cost, Desired, Fleet, NodeStatus, Rollout},
+    model::{Agent, AgentSpec, ChangeState, Cost, Desired, Fleet, NodeStatus, Rollout},
     scheduler::planner::Planner,
     state::{
         State,
@@ -94,6 +96,15 @@ pub struct Exit {
     pub why: String,
 }
 
+/// Reason why a node lacks the result of a build. The words follow the agent's name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unbuilt {
+    /// The result is on its way.
+    Awaited(String),
+    /// The build has failed.
+    Failed(String),
+}
+
 /// The leader's knowledge about agents beyond the replicated state.
 pub trait Hosts {
     /// Returns the state of an agent.
@@ -107,6 +118,17 @@ pub trait Hosts {
 
     /// Returns whether the node `to` has a copy of an agent's HOME, or cannot make one.
     fn may_leave(&self, agent: &Agent, to: NodeId) -> bool;
+
+    /// Asks `node` and the agent's keepers for the result of the build in `spec`. Returns none once
+    /// the agent can get `spec`.
+    fn request_build(
+        &self,
+        _agent: &Agent,
+        _spec: &Arc<AgentSpec>,
+        _node: NodeId,
+    ) -> Option<Unbuilt> {
+        None
+    }
 
     /// Returns whether an agent is ready without a process.
     fn is_resting(&self, _agent: &Agent) -> bool {
@@ -344,7 +366,11 @@ impl<H: Hosts> Look<'_, H> {
         }
         let left = match batch.choose(change, tally) {
             Ok(left) => left,
-            Err(NoNode(position)) => {
+            Err(Halt::BuildFailed(why)) => {
+                let step = ChangeStep::Stop { why, put_back: None, goes_on: true };
+                return Some(self.steer(change, step));
+            }
+            Err(Halt::NoNode(position)) => {
                 let agent = self.draft.agents[position].id.clone();
                 let why = format!("no node suits agent {agent} with its new definition");
                 let step = ChangeStep::Stop { why, put_back: Some(agent), goes_on: false };

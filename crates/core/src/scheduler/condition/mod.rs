@@ -109,7 +109,11 @@ pub fn condition(state: &State, agent: &Agent, facts: &Facts<'_>, now: Timestamp
     let mut findings = Vec::new();
     let awaits_reply: bool = awaits_reply(agent, facts);
     if agent.desired == Desired::Stopped || agent.lifecycle != Lifecycle::Live {
-        findings.push(finding(Reason::Stopped, "its owner has stopped it"));
+        let why: &str = match state.suspension(&agent.id.fleet) {
+            Some(_) => "its fleet is suspended",
+            None => "its owner has stopped it",
+        };
+        findings.push(finding(Reason::Stopped, why));
     } else {
         findings.extend(of_process(agent, facts));
         findings.extend(of_resources(state, agent, facts));

@@ -17,15 +17,20 @@ const LONGEST_MS: u64 = BAN_MS << DOUBLINGS_MAX;
 const BANS_MAX: usize = 64;
 
 /// Returns the bans of a node without the old ones, and with new ones for the `failed` agents.
+///
+/// `stands_by` says whether the agent with a uid still bears its ban out. It is none while some
+/// voter cannot store witnesses.
 pub(super) fn renew<'a>(
     node: &Node,
     failed: impl Iterator<Item = &'a Agent>,
+    stands_by: Option<&dyn Fn(u32) -> bool>,
     now: Timestamp,
 ) -> SetBans {
     // An end that lies further ahead comes from a wrong clock.
     let is_plausible = |ban: &Ban| ban.until <= now.plus_ms(LONGEST_MS);
     let mut bans: Vec<Ban> = node.health.bans.clone();
-    bans.retain(|it| now < it.until && is_plausible(it));
+    let is_refuted = |ban: &Ban| ban.witness.zip(stands_by).is_some_and(|(uid, test)| !test(uid));
+    bans.retain(|it| now < it.until && is_plausible(it) && !is_refuted(it));
     let mut counts: Vec<BanCount> = node.health.ban_counts.clone();
     counts.retain(|it| now < it.latest.until.plus_ms(LONGEST_MS) && is_plausible(&it.latest));
     for agent in failed {
@@ -40,7 +45,8 @@ pub(super) fn renew<'a>(
         }
         let earlier: u32 = counts.iter().find(|it| it.latest.kind == kind).map_or(0, |it| it.count);
         counts.retain(|it| it.latest.kind != kind);
-        let ban = Ban { kind, until: now.plus_ms(BAN_MS << earlier.min(DOUBLINGS_MAX)) };
+        let until: Timestamp = now.plus_ms(BAN_MS << earlier.min(DOUBLINGS_MAX));
+        let ban = Ban { kind, until, witness: stands_by.map(|_| agent.uid) };
         counts.push(BanCount { latest: ban.clone(), count: earlier.saturating_add(1) });
         bans.push(ban);
     }

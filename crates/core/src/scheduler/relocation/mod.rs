@@ -6,14 +6,16 @@
 //!
 //! # Choice
 //! A move is an experiment. An agent that fails right after a move goes back. An agent that keeps
-//! failing tries another node. Only if the agent then serves do the nodes on which it failed get a
-//! ban for its kind. `record.rs` follows one agent, and this file decides.
+//! failing tries another node. Only if the agent then serves for longer than it ran before do the
+//! nodes on which it failed get a ban for its kind. `record.rs` follows one agent, and counts its
+//! crashes. This file decides.
 //!
 //! # Guarantees
 //! - Only failing agents move, so no owner can move the agents of another.
 //! - The agents of one fleet ban a node only for that fleet.
 //! - Failing messages ban a node only after a reply on another node, or right after a move.
 //! - A node gets no ban for failures that its sickness explains, or that other nodes had, too.
+//! - A ban ends early if the agent that has caused it is deleted, or fails elsewhere, too.
 //! - An outage of a service moves at most three agents of a kind.
 //! - An agent that fails everywhere tries at most four other nodes soon, and then ever more rarely.
 //! - The log has the beginning of each failure, so that a new leader goes on from there.
@@ -35,6 +37,7 @@ use crate::{
         Standing, Troubles,
     },
     restrictions::lacks_provider,
+    rules::RULES_OF_CRASHES,
     scheduler::{
         healing::{check_mobile, check_policy},
         moves::{Failures, Goal, Request},
@@ -60,6 +63,8 @@ pub struct Facts<'a> {
     pub failing_ms: u64,
     /// Returns whether an agent serves now.
     pub service: &'a dyn Fn(&Agent) -> Service,
+    /// Identifies the latest exit after which an agent's host has started the agent again.
+    pub last_crash: &'a dyn Fn(&Agent) -> Option<Timestamp>,
     /// The setbacks that the log should have.
     pub setbacks: &'a BTreeMap<AgentId, Vec<KeeperSetback>>,
 }
@@ -85,6 +90,8 @@ pub struct Relocation {
     recovered_ms: BTreeMap<AgentKind, u64>,
     /// The calendar and the steady clock at the previous pass.
     clocks: Option<(Timestamp, u64)>,
+    /// True if all voters can store crashes, the lengths of runs, and the witnesses of bans.
+    stores_crashes: bool,
 }
 
 fn kind_of(agent: &Agent) -> AgentKind {
@@ -136,16 +143,26 @@ fn request(state: &State, agent: &Agent, record: &Record) -> Option<Request> {
 }
 
 /// Returns the note for an agent of which the log lacks something.
-fn note(agent: &Agent, record: &Record, facts: &Facts<'_>) -> Option<TroubleNote> {
-    let failure: Option<&Failure> = record.to_store(facts);
-    let setbacks: &[KeeperSetback] = facts.setbacks.get(&agent.id).map_or(&[], Vec::as_slice);
-    let stored = agent.troubles.as_ref().map(|it| (it.failure.as_ref(), it.setbacks.as_slice()));
+fn note(
+    agent: &Agent,
+    record: &Record,
+    facts: &Facts<'_>,
+    stores_crashes: bool,
+) -> Option<TroubleNote> {
+    let storable =
+        |it: &Failure| Failure { ran_ms: if stores_crashes { it.ran_ms } else { 0 }, ..it.clone() };
+    let troubles = Troubles {
+        failure: record.to_store(facts).map(storable),
+        setbacks: facts.setbacks.get(&agent.id).cloned().unwrap_or_default(),
+        crashes: record.crashes.filter(|_| stores_crashes),
+    };
+    let is_stored: bool = troubles == *agent.troubles.as_deref().unwrap_or(&Troubles::default());
     let passed = record.has_passed_trial(agent).then_some(agent.generation);
-    (passed.is_some() || stored.unwrap_or_default() != (failure, setbacks)).then(|| TroubleNote {
+    (passed.is_some() || !is_stored).then(|| TroubleNote {
         agent: agent.id.clone(),
         uid: agent.uid,
         passed,
-        troubles: Troubles { failure: failure.cloned(), setbacks: setbacks.to_vec() },
+        troubles,
     })
 }
 
@@ -153,6 +170,7 @@ impl Relocation {
     /// Looks at all agents, and returns the requests, the notes and the bans that are due.
     pub fn pass(&mut self, state: &State, facts: &Facts<'_>) -> Decisions {
         self.follow_calendar(facts);
+        self.stores_crashes = state.rules() >= RULES_OF_CRASHES;
         let mut decisions = Decisions::default();
         let mut earlier = core::mem::take(&mut self.records);
         let mut troubled: Vec<&Agent> = Vec::new();
@@ -170,14 +188,14 @@ impl Relocation {
             if record.is_troubled() {
                 troubled.push(agent);
             } else {
-                decisions.add(agent, &record, facts);
+                decisions.add(agent, &record, facts, self.stores_crashes);
             }
             self.records.insert(agent.uid, record);
         }
         decisions.bans = self.change_bans(state, facts, cured, &troubled);
         self.ask_for_moves(state, facts, &troubled, &mut decisions.failures);
         for agent in troubled {
-            decisions.add(agent, &self.records[&agent.uid], facts);
+            decisions.add(agent, &self.records[&agent.uid], facts, self.stores_crashes);
         }
         decisions
     }
@@ -204,7 +222,9 @@ impl Relocation {
     ) {
         let mut searches: BTreeMap<AgentKind, Vec<Timestamp>> = BTreeMap::new();
         for agent in troubled {
-            let began: Option<Timestamp> = self.records[&agent.uid].search_began();
+            let record: &Record = &self.records[&agent.uid];
+            // A long proof must not keep the other agents on a broken node.
+            let began = record.search_began().filter(|_| !record.serves_steadily(facts));
             searches.entry(kind_of(agent)).or_default().extend(began);
         }
         let ask = |agent: &&Agent| {
@@ -250,12 +270,15 @@ impl Relocation {
             !self.recovered_ms.contains_key(&kind_of(agent))
                 && !troubled.iter().any(|other| self.shares_outage(facts, other, agent, search))
         });
+        let stands_by = |uid: u32| self.records.get(&uid).is_some_and(|it| !it.fails_again(facts));
+        let stands_by: &dyn Fn(u32) -> bool = &stands_by;
+        let stands_by = self.stores_crashes.then_some(stands_by);
         let change = |node: &Node| {
             let blames = |search: &Search| {
                 search.blamed.contains(&node.id) && !has_known_fault(node, search, facts.now)
             };
             let failed = cured.iter().filter(|(_, search)| blames(search)).map(|(agent, _)| *agent);
-            let set: SetBans = bans::renew(node, failed, facts.now);
+            let set: SetBans = bans::renew(node, failed, stands_by, facts.now);
             (set.bans != node.health.bans || set.counts != node.health.ban_counts).then_some(set)
         };
         state.nodes().values().filter_map(change).collect()
@@ -263,10 +286,10 @@ impl Relocation {
 }
 
 impl Decisions {
-    fn add(&mut self, agent: &Agent, record: &Record, facts: &Facts<'_>) {
+    fn add(&mut self, agent: &Agent, record: &Record, facts: &Facts<'_>, stores_crashes: bool) {
         self.failures.holds_balance |= record.holds_balance(facts);
         self.failures.spared.extend(record.has_fled().then(|| agent.id.clone()));
         self.is_waiting |= record.awaits_time(facts);
-        self.notes.extend(note(agent, record, facts));
+        self.notes.extend(note(agent, record, facts, stores_crashes));
     }
 }

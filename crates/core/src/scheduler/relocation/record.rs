@@ -7,7 +7,7 @@ use fleet_types::{Generation, NodeId, Timestamp};
 use alloc::vec::Vec;
 
 use super::{Facts, Service};
-use crate::model::{Agent, Desired, Failure, Search, Symptom};
+use crate::model::{Agent, Crashes, Desired, Failure, Search, Symptom};
 
 /// Number of other nodes that an agent tries in quick succession.
 const QUICK_TRIES: u32 = 4;
@@ -52,6 +52,13 @@ pub(super) struct Record {
     first_served: Option<Timestamp>,
     /// Time since which the agent serves without a break.
     serving: Option<Timestamp>,
+    /// Earliest time at which the present run can have begun.
+    run_began: Timestamp,
+    /// True if the agent has served in that run.
+    has_served: bool,
+    /// Identifies the latest exit that is counted.
+    counted_exit: Option<Timestamp>,
+    pub(super) crashes: Option<Crashes>,
 }
 
 fn has_moved(agent: &Agent) -> bool {
@@ -60,7 +67,7 @@ fn has_moved(agent: &Agent) -> bool {
 }
 
 impl Record {
-    fn new(agent: &Agent) -> Self {
+    fn new(agent: &Agent, now: Timestamp) -> Self {
         let failure = Failure {
             definition: agent.rolled,
             node: agent.placement.as_ref().map_or(NodeId(0), |it| it.node),
@@ -69,14 +76,28 @@ impl Record {
             awaits_reply: None,
             moves: 0,
             search: None,
+            ran_ms: 0,
         };
-        let service = Service::Unknown;
-        Self { service, failure, is_on_trial: false, first_served: None, serving: None }
+        Self {
+            service: Service::Unknown,
+            failure,
+            is_on_trial: false,
+            first_served: None,
+            serving: None,
+            run_began: now,
+            has_served: false,
+            counted_exit: agent.placement.as_ref().map(|it| it.restarted),
+            crashes: None,
+        }
     }
 
     /// Goes on from what earlier leaders have stored.
     pub(super) fn resume(agent: &Agent, facts: &Facts<'_>) -> Self {
-        let mut record = Self::new(agent);
+        let placed: Timestamp = agent.placement.as_ref().map_or(facts.now, |it| it.placed);
+        let crashes: Option<Crashes> = agent.troubles.as_ref().and_then(|it| it.crashes);
+        // The time of a crash follows the steps of the calendar, and that of a placement does not.
+        let began: Timestamp = crashes.map_or(placed, |it| it.last);
+        let mut record = Self { crashes, ..Self::new(agent, began) };
         // Earlier releases stored no end of a trial.
         let is_open = agent.placement.as_ref().is_some_and(|placement| {
             !placement.is_trial_over && facts.since(placement.placed) < facts.rest_ms()
@@ -94,7 +115,10 @@ impl Record {
     pub(super) fn set_times(&mut self, change: impl Fn(Timestamp) -> Timestamp) {
         let began = self.failure.search.as_mut().map(|search| &mut search.began);
         let others = [&mut self.failure.since, &mut self.first_served, &mut self.serving];
-        for time in others.into_iter().flatten().chain(began) {
+        let crashes = self.crashes.iter_mut().flat_map(|it| [&mut it.first, &mut it.last]);
+        for time in
+            others.into_iter().flatten().chain(began).chain(crashes).chain([&mut self.run_began])
+        {
             *time = change(*time);
         }
     }
@@ -104,10 +128,12 @@ impl Record {
         self.failure.symptom >= Symptom::Unready
     }
 
-    fn arrive(&mut self, agent: &Agent) {
+    fn arrive(&mut self, agent: &Agent, now: Timestamp) {
         let is_on_trial: bool = !self.has_failed() && has_moved(agent);
-        let Failure { node, since, symptom, awaits_reply, mut moves, mut search, .. } =
-            core::mem::replace(self, Self::new(agent)).failure;
+        // The host counts the exits of each placement anew.
+        let fresh = Self { crashes: self.crashes, counted_exit: None, ..Self::new(agent, now) };
+        let Failure { node, since, symptom, awaits_reply, mut moves, mut search, ran_ms, .. } =
+            core::mem::replace(self, fresh).failure;
         if let Some(search) = search.as_mut().filter(|_| since.is_some()) {
             search.tried.push(node);
             // The restart alone may cure an unready agent.
@@ -119,20 +145,52 @@ impl Record {
         let goes_back = search.as_ref().is_some_and(|it| it.follows_move && it.tried.len() == 1);
         self.failure.awaits_reply = awaits_reply.filter(|_| !goes_back);
         self.failure.moves = moves;
+        self.failure.ran_ms = if search.is_some() { ran_ms } else { 0 };
         self.failure.search = search;
         self.is_on_trial = is_on_trial;
+    }
+
+    /// Measures the run that a failure has ended.
+    fn end_run(&mut self, facts: &Facts<'_>) {
+        let ran_ms: u64 = facts.since(core::mem::replace(&mut self.run_began, facts.now));
+        if core::mem::take(&mut self.has_served) {
+            // A first failure after long service shows no rhythm, and the next node would otherwise
+            // have to prove itself for days.
+            let is_first: bool = self.crashes.is_none() && !self.has_fled();
+            let counts: bool = ran_ms < if is_first { facts.trial_ms() } else { facts.rest_ms() };
+            self.failure.ran_ms = if counts { self.failure.ran_ms.max(ran_ms) } else { 0 };
+        }
+    }
+
+    /// Counts a new crash. The host restarts an agent at once, so no condition need show the crash.
+    fn note_crash(&mut self, agent: &Agent, facts: &Facts<'_>) {
+        self.crashes.take_if(|it| !it.concern(agent, facts.now));
+        let Some(exit) = (facts.last_crash)(agent) else { return };
+        if self.counted_exit.replace(exit) == Some(exit) {
+            return;
+        }
+        // A new leader may not have seen the run.
+        self.has_served = true;
+        self.end_run(facts);
+        self.crashes = Some(Crashes::after(self.crashes, agent, facts.now));
+        self.serving = None;
+        if self.failure.search.is_some() {
+            self.failure.since.get_or_insert(facts.now);
+            self.failure.symptom = self.failure.symptom.max(Symptom::Other);
+        }
     }
 
     /// Takes the present state of the agent.
     pub(super) fn note(&mut self, agent: &Agent, facts: &Facts<'_>) -> Option<News> {
         if agent.rolled != self.failure.definition || agent.desired != Desired::Running {
-            *self = Self::new(agent);
+            *self = Self::new(agent, facts.now);
             return None;
         }
         let placement = agent.placement.as_ref().filter(|it| !it.evicting)?;
         if placement.node != self.failure.node {
-            self.arrive(agent);
+            self.arrive(agent, facts.now);
         }
+        self.note_crash(agent, facts);
         // A restart ends the finding, and proves nothing about the earlier nodes.
         if self.failure.awaits_reply.take_if(|restarts| *restarts != agent.restarts).is_some() {
             self.failure.search = None;
@@ -150,6 +208,7 @@ impl Record {
         }
         self.serving = None;
         let symptom: Symptom = self.service.symptom()?;
+        self.end_run(facts);
         self.failure.since.get_or_insert(facts.now);
         self.failure.symptom = self.failure.symptom.max(symptom);
         if symptom == Symptom::Messages {
@@ -160,16 +219,19 @@ impl Record {
 
     fn note_service(&mut self, facts: &Facts<'_>) -> Option<News> {
         self.first_served.get_or_insert(facts.now);
+        self.has_served = true;
         self.failure.awaits_reply = None;
         if !self.has_failed() {
             self.failure.since = None;
             self.failure.symptom = Symptom::None;
         }
         let served_ms: u64 = facts.since(*self.serving.get_or_insert(facts.now));
-        if served_ms < facts.proof_ms() {
+        let failure: &mut Failure = &mut self.failure;
+        // An agent that fails late looks well on every node at first.
+        let is_proving: bool = failure.since.is_none() && failure.search.is_some();
+        if served_ms < facts.proof_ms() + if is_proving { failure.ran_ms } else { 0 } {
             return None;
         }
-        let failure: &mut Failure = &mut self.failure;
         if served_ms >= facts.rest_ms() {
             failure.moves = 0;
         }
@@ -179,10 +241,14 @@ impl Record {
             // A single crash is no outage.
             Some(since) => (facts.since(since) >= served_ms + facts.proof_ms())
                 .then_some(News::RecoveredInPlace),
-            None => search.map(|mut it| {
-                it.blamed.retain(|node| *node != failure.node);
-                News::FailedOnlyOn(it)
-            }),
+            None => {
+                let mut search: Search = search?;
+                search.blamed.retain(|node| *node != failure.node);
+                if let Some(crashes) = &mut self.crashes {
+                    crashes.is_cured |= !search.blamed.is_empty();
+                }
+                Some(News::FailedOnlyOn(search))
+            }
         }
     }
 
@@ -236,6 +302,17 @@ impl Record {
         self.failure.search.as_ref().map_or(&[], |it| &it.tried)
     }
 
+    pub(super) fn serves_steadily(&self, facts: &Facts<'_>) -> bool {
+        self.serving.is_some_and(|at| facts.since(at) >= facts.proof_ms())
+    }
+
+    /// Returns whether the agent fails lastingly, although it had proved itself on this node.
+    pub(super) fn fails_again(&self, facts: &Facts<'_>) -> bool {
+        // A failure right after a further move speaks against that move.
+        let searches = self.failure.search.as_ref().is_some_and(|it| !it.follows_move);
+        searches || self.crashes.is_some_and(|it| it.go_on(facts.now)) && !self.is_troubled()
+    }
+
     pub(super) fn is_troubled(&self) -> bool {
         self.failure.since.is_some() || self.failure.search.is_some()
     }
@@ -244,7 +321,8 @@ impl Record {
         let Failure { since, search, .. } = &self.failure;
         let of_search = search.as_ref().filter(|it| it.follows_move).map(|it| it.began);
         let began: Option<Timestamp> = of_search.or(since.filter(|_| self.is_on_trial));
-        let is_proving = !self.tried().is_empty() && since.is_none() && self.serving.is_some();
+        let is_young = self.serving.is_some_and(|at| facts.since(at) < facts.trial_ms());
+        let is_proving = !self.tried().is_empty() && since.is_none() && is_young;
         is_proving || began.is_some_and(|at| facts.since(at) < facts.trial_ms())
     }
 

@@ -210,6 +210,10 @@ impl State {
             self.spend(1);
             self.task_index.note(&task, false);
             self.remove_text(TextKey::Result(id));
+            // The erasure of a guest finds the arguments only through the record.
+            if task.keeps_texts() {
+                self.remove_text(TextKey::Prompt(id));
+            }
         }
     }
 

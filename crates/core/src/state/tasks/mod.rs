@@ -35,7 +35,9 @@ pub(super) use index::TaskIndex;
 pub(crate) use queue::Entry;
 
 use crate::{
-    model::{Agent, Desired, Lifecycle, NodeStatus, Schedule, ScheduleKey, Task, TaskState},
+    model::{
+        Agent, Desired, Lifecycle, NodeStatus, Schedule, ScheduleKey, Task, TaskState, TaskTerms,
+    },
     rejection::{Rejection, TaskRejection},
     state::State,
 };
@@ -204,6 +206,19 @@ impl State {
     pub fn calls_for(&self, guest: u64) -> impl Iterator<Item = &Task> {
         let pairs = self.task_index.calls.range((guest, TaskId::FIRST)..=(guest, TaskId::LAST));
         pairs.filter_map(|(_, id)| self.task(*id))
+    }
+
+    /// Returns the calls with the same guest, tool and arguments as a call with these terms.
+    pub fn equal_calls(&self, terms: &TaskTerms) -> impl Iterator<Item = &Task> {
+        let fingerprint: u64 = terms.fingerprint;
+        let guest: Option<u64> = terms.call_for.filter(|_| fingerprint != 0);
+        let calls = guest.into_iter().flat_map(|guest| self.calls_for(guest));
+        calls.filter(move |it| it.terms.fingerprint == fingerprint)
+    }
+
+    /// Returns all calls of tools.
+    pub fn calls(&self) -> impl Iterator<Item = &Task> {
+        self.task_index.calls.iter().filter_map(|(_, id)| self.task(*id))
     }
 
     /// Returns the failed tasks of a fleet that have ended since a time, the oldest first.

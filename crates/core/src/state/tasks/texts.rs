@@ -9,7 +9,9 @@ use alloc::{
 
 use fleet_types::{
     FleetName, Timestamp,
-    limits::{FLEET_TASK_TEXTS_BYTES_MAX, TASK_TEXTS_BYTES_MAX, TASK_TEXTS_KEPT_MS},
+    limits::{
+        FLEET_TASK_TEXTS_BYTES_MAX, TASK_TEXTS_BYTES_MAX, TASK_TEXTS_KEPT_MS, TASKS_REMEMBERED_MS,
+    },
 };
 
 use super::index::{count, toggle};
@@ -52,6 +54,19 @@ pub(super) struct TextIndex {
 pub(super) fn needed_by(task: &Task) -> impl Iterator<Item = TextKey> {
     let results = task.terms.after.iter().copied().map(TextKey::Result);
     [TextKey::Prompt(task.id.submission())].into_iter().chain(results)
+}
+
+impl Task {
+    /// Returns whether the texts last as long as the record, so that an owner finds a decided
+    /// request again. Calls have a fingerprint only from `RULES_OF_EQUAL_CALLS` on.
+    pub(super) fn keeps_texts(&self) -> bool {
+        self.is_call() && self.terms.fingerprint != 0
+    }
+
+    /// Returns the time from which the texts age, if the task stops needing them at the time `at`.
+    pub(crate) fn texts_age_from(&self, at: Timestamp) -> Timestamp {
+        at.plus_ms(if self.keeps_texts() { TASKS_REMEMBERED_MS - TASK_TEXTS_KEPT_MS } else { 0 })
+    }
 }
 
 impl TextIndex {
@@ -163,7 +178,7 @@ impl State {
             if count(&mut index.needs, key, task.is_open()) == 0
                 && let Some(text) = self.tables.texts.get_mut(&key)
             {
-                text.released = at;
+                text.released = task.texts_age_from(at);
             }
             self.tables.texts.get(&key).into_iter().for_each(|text| index.note(text, true));
         }

@@ -13,8 +13,6 @@ use fleet_client::Identity;
 use fleet_proto::{convert::host::state_number, error::reason, home::SyncStart, host::Assignment};
 use fleet_types::{AgentId, NodeId, StateNumber};
 use tempfile::TempDir;
-use tokio::runtime::Handle;
-use tokio_util::sync::CancellationToken;
 
 use crate::homes::{copying::HOME_MISSING, table::NodeHomes};
 
@@ -132,17 +130,17 @@ async fn acknowledgements_that_the_log_has_not_heard_of_outlast_the_daemon() {
 
 #[tokio::test]
 async fn no_agent_starts_with_a_state_that_lacks_the_chosen_one() {
-    let starts = |labels: &[(&str, &str)], chosen: StateNumber| {
+    let starts = async |labels: &[(&str, &str)], chosen: StateNumber| {
         let disk = disk_with(labels);
         let home_number = Some(state_number(chosen));
         let order = Assignment { uid: UID, generation: 2, home_number, ..Assignment::default() };
-        boot(&disk, 7).arrive(&agent(), &order, &Handle::current(), &CancellationToken::new())
+        boot(&disk, 7).arrive(&agent(), &Arc::new(order), None).await
     };
-    assert!(starts(&HOME, number(6, 2)).is_ok());
+    assert!(starts(&HOME, number(6, 2)).await.is_ok());
     for (labels, chosen) in
         [(&HOME[..], number(6, 3)), (&HOME, number(4, 38)), (&COPY, number(6, 3))]
     {
-        let refusal = format!("{:?}", starts(labels, chosen).unwrap_err());
+        let refusal = format!("{:?}", starts(labels, chosen).await.unwrap_err());
         assert!(refusal.contains("its HOME is missing on this node"), "{chosen:?}: {refusal}");
     }
 }

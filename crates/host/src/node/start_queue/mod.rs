@@ -145,6 +145,11 @@ impl StartQueue {
         self.state().without_work()
     }
 
+    /// Returns the number of agents that wait for a slot.
+    pub(crate) fn waiting(&self) -> usize {
+        self.state().waiting.len()
+    }
+
     /// Notes how much memory the node has left.
     pub(crate) fn set_room(&self, room: Room) {
         let mut state = self.state();

@@ -79,13 +79,15 @@ fn logged_outcome(end: End) -> Option<&'static str> {
     }
 }
 
-/// Judges one round of attempts. A refusal says nothing about an earlier round.
+/// Judges one round of attempts. An error or a refusal says nothing about an earlier round.
 fn judge(result: Result<Value, Failure>, is_repeatable: bool, is_first: bool) -> MakeCallResponse {
     match result {
         Ok(result) => {
-            let end: End = if result["isError"] == true { End::Failed } else { End::Done };
+            let failed: End = if is_first { End::Failed } else { End::Unknown };
+            let end: End = if result["isError"] == true { failed } else { End::Done };
             ended(end, result["content"][0]["text"].as_str().unwrap_or_default())
         }
+        Err(Failure::Doubted(words)) => ended(End::Unknown, words),
         Err(Failure::NotCalled) => ended(End::Unspecified, ""),
         Err(refusal @ Failure::Refused(_)) if is_first => ended(End::Failed, refusal.for_model()),
         Err(_) => ended(if is_repeatable { End::Repeatable } else { End::Unknown }, ""),
@@ -147,12 +149,15 @@ impl Entry {
         if !outcome.is_empty() {
             return Ok(text_result(&format!("Your call of the tool {outcome}"), false));
         }
+        let id: &str = task.rsplit('/').next().unwrap_or_default();
+        let text: String = format!(
+            "Not done yet: this call needs the owner's approval. The owner is asked, so do not call \
+             the tool again. Say so, and promise no outcome or time. This is request {id}."
+        );
         if bot.channels.values().any(|it| !it.me.is_empty()) {
             self.ask_owner(call, task).await;
         }
-        let text: &str = "Not done yet: this call needs the owner's approval. The owner is asked, \
-                          so do not call the tool again. Say so, and promise no outcome or time.";
-        Ok(text_result(text, false))
+        Ok(text_result(&text, false))
     }
 
     /// A turn that runs again repeats this, and the bot then drops the second message.
@@ -177,7 +182,7 @@ impl Entry {
         if let Some(sending) = self.approved_calls.known(task) {
             return Ok(sending.await);
         }
-        let StoredCall { tool, arguments, headers, .. } = call.unwrap_or_default();
+        let StoredCall { tool, arguments, headers, conversation, guest } = call.unwrap_or_default();
         let bot: Bot = self.backend.bot_of(&agent).ok_or("has no bot on this node yet")?;
         let stated = bot.tools.values().find(|it| it.tools.contains(&tool));
         let Some((stated, arguments)) = stated.zip(serde_json::from_str::<Value>(&arguments).ok())
@@ -202,6 +207,7 @@ impl Entry {
         });
         let mut headers: HeaderMap = pairs.collect();
         mirror(&listed["inputSchema"], &arguments, &mut headers);
+        let server: Server = self.in_conversation(server, &conversation, &guest);
         let log: Option<Recorder> = self.recorder(&agent);
         let open_call = self.backend.begin_tool_call(&agent);
         let send = async move {
@@ -222,5 +228,18 @@ impl Entry {
             answer
         };
         Ok(self.approved_calls.begin(task, send.boxed()).await)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_of_a_later_round_leaves_the_outcome_unknown() {
+        let error = || Ok(text_result("Refunded already", true));
+        assert_eq!(judge(error(), true, true), ended(End::Failed, "Refunded already"));
+        assert_eq!(judge(error(), true, false), ended(End::Unknown, "Refunded already"));
+        assert_eq!(judge(Ok(text_result("Paid", false)), true, false), ended(End::Done, "Paid"));
     }
 }

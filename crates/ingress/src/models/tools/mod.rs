@@ -7,6 +7,7 @@
 //! # Choice
 //! The gateway overwrites the argument `_fleet` with conversation, guest and message. The node
 //! moves these into headers, and calls the server (`client.rs`) whose list it knows (`catalog.rs`).
+//! Each conversation has its own session with that server (`sessions.rs`).
 //!
 //! # Guarantees
 //! - Only the tools in the bot's definition are called, and a test calls none that writes.
@@ -20,7 +21,9 @@
 mod catalog;
 mod client;
 mod held;
+mod link;
 mod outcome;
+mod sessions;
 
 use std::time::Duration;
 
@@ -40,7 +43,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use self::outcome::Failure;
-pub(super) use self::{catalog::Catalogs, held::ApprovedCalls};
+pub(super) use self::{catalog::Catalogs, held::ApprovedCalls, sessions::Sessions};
 use super::{
     Body, Entry,
     actions::Recorder,
@@ -51,8 +54,8 @@ use super::{
 
 pub(super) const PATH: &str = "/bot/mcp";
 /// The headers that tell a server who calls.
-pub(super) const CALLER_HEADERS: [&str; 5] =
-    ["fleet-bot", "fleet-guest", "fleet-message", "fleet-anonymous", PERSON];
+pub(super) const CALLER_HEADERS: [&str; 6] =
+    ["fleet-bot", "fleet-guest", "fleet-message", "fleet-anonymous", "fleet-group", PERSON];
 /// The header with all ids of a guest.
 const PERSON: &str = "fleet-person";
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b' ');
@@ -72,6 +75,13 @@ struct Stamp {
     /// All ids of the guest; empty without `link_guests`.
     #[serde(default)]
     person: Vec<String>,
+    /// The group chat whose members read the answer; empty in other chats.
+    #[serde(default)]
+    group: String,
+    /// The guest as whom an operator or a test speaks. Only servers see this guest, because no
+    /// chat service could bring the guest a person or a later message.
+    #[serde(skip)]
+    test_guest: Option<String>,
 }
 
 /// One call of a tool. It logs itself when dropped, so that hanging up hides no call.
@@ -124,7 +134,8 @@ fn mirror(schema: &Value, arguments: &Value, headers: &mut HeaderMap) {
 
 impl Call<'_> {
     fn headers(&self) -> HeaderMap {
-        let Stamp { conversation, guest, message, person } = &self.stamp;
+        let Stamp { conversation, guest, message, person, group, test_guest } = &self.stamp;
+        let guest: &String = test_guest.as_ref().unwrap_or(guest);
         let agent = self.agent.to_string();
         let message = digest(json!([agent, conversation, message]));
         let key = digest(json!([message, self.tool, self.arguments]));
@@ -132,7 +143,7 @@ impl Call<'_> {
         let mut headers = HeaderMap::new();
         let all = CALLER_HEADERS
             .into_iter()
-            .zip([&agent, guest, &message, &anonymous])
+            .zip([&agent, guest, &message, &anonymous, group])
             .chain([(IDEMPOTENCY_KEY, &key)]);
         for (name, text) in all.filter(|it| !it.1.is_empty()) {
             let value = utf8_percent_encode(text, ESCAPED).to_string();
@@ -226,6 +237,7 @@ impl Entry {
         let end: Instant = call.began + CALL_TIMEOUT;
         let mut headers: HeaderMap = call.headers();
         mirror(&listed["inputSchema"], &call.arguments, &mut headers);
+        let server = self.in_conversation(server, &call.stamp.conversation, &call.stamp.guest);
         let result = server.call(&request, &headers, is_repeatable, end).await;
         if let Some(open_call) = open_call {
             fleet_runtime::spawn(async move {
@@ -233,7 +245,7 @@ impl Entry {
                 drop(open_call);
             });
         }
-        if result == Err(Failure::Unknown) {
+        if matches!(result, Err(Failure::Unknown | Failure::Doubted(_))) {
             call.outcome = "unknown";
         }
         result.map_err(|failure| failure.for_model())
@@ -250,7 +262,11 @@ impl Entry {
         let tool = tool.ok_or("the bot has no such tool")?;
         let mut arguments = params["arguments"].as_object().cloned().unwrap_or_default();
         let stamp = Stamp::deserialize(arguments.remove("_fleet").unwrap_or_default());
-        let stamp = stamp.map_err(|_| "the gateway has not said who asks")?;
+        let mut stamp = stamp.map_err(|_| "the gateway has not said who asks")?;
+        if stamp.guest.is_empty() {
+            stamp.test_guest = self.backend.test_guest(&stamp.conversation);
+            stamp.person.extend(stamp.test_guest.clone().filter(|_| bot.link_guests));
+        }
         let is_test =
             stamp.guest.is_empty() && self.backend.note_test_call(&stamp.conversation, tool);
         let mut call = Call {

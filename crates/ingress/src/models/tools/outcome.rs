@@ -30,12 +30,17 @@ pub(super) struct Rejected {
     has_lost_session: bool,
 }
 
+/// Returns the server's message in the body of a refusal.
+pub(super) fn words_of(body: &[u8]) -> String {
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let body = String::from_utf8_lossy(body);
+    json["error"]["message"].as_str().unwrap_or(body.trim()).into()
+}
+
 impl Rejected {
     pub(super) fn read(head: &Parts, body: &[u8], has_session: bool) -> Self {
         let text = |name| head.headers.get(name).and_then(|it| it.to_str().ok());
-        let json: Value = serde_json::from_slice(body).unwrap_or_default();
-        let body = String::from_utf8_lossy(body);
-        let words: &str = json["error"]["message"].as_str().unwrap_or(body.trim());
+        let words: String = words_of(body);
         // A page of a proxy and a failed login are for the operator, and may name addresses.
         let is_for_model: bool = head.status.is_client_error()
             && !matches!(head.status.as_u16(), 401 | 407)
@@ -62,6 +67,8 @@ impl Rejected {
 pub(super) struct Progress {
     /// True once the call itself has left, after the handshake.
     pub(super) is_sent: bool,
+    /// True if the server has given the session an id, as it must to keep a state.
+    pub(super) has_session: bool,
     pub(super) rejected: Option<Rejected>,
     /// The last fault in words, because the library's errors are written for programmers.
     pub(super) fault: Option<String>,
@@ -87,6 +94,8 @@ pub(super) enum Failure {
     Refused(String),
     /// The server may have acted.
     Unknown,
+    /// The server may have acted before it has answered with this error.
+    Doubted(String),
 }
 
 impl Failure {
@@ -102,6 +111,10 @@ impl Failure {
             Self::Unknown => "The server has not answered, so the outcome is unknown. If you try \
                               again, use exactly the same arguments."
                 .into(),
+            Self::Doubted(words) => format!(
+                "The outcome is unknown, because the server may have acted before its error. If you \
+                 try again, use exactly the same arguments. The error: {words}"
+            ),
         }
     }
 }
@@ -136,6 +149,16 @@ impl Attempts {
         (rejected.has_lost_session || is_cut(rejected.status) || is_at_work).then_some(pause)
     }
 
+    /// Judges an answer of the tool. The error of a repeat, such as "refunded already", says nothing
+    /// about an earlier attempt. `is_internal` marks JSON-RPC's counterpart of the status 500.
+    pub(super) fn answered(&self, result: Value, is_internal: bool) -> Result<Value, Failure> {
+        if result["isError"] == true && (self.may_have_acted || is_internal) {
+            let words: &str = result["content"][0]["text"].as_str().unwrap_or_default();
+            return Err(Failure::Doubted(words.into()));
+        }
+        Ok(result)
+    }
+
     pub(super) fn failure(&self, last: Progress) -> Failure {
         match last.rejected {
             _ if self.may_have_acted => Failure::Unknown,
@@ -161,8 +184,8 @@ fn repeats(texts: &[&str], data: &Value) -> bool {
             && texts.iter().zip(items).all(|(text, item)| is(text, item))
 }
 
-/// Reduces a result to a text, which both gateways and all models take.
-pub(super) fn as_text(result: &Value) -> Value {
+/// Reduces a result to a text, which both gateways and all models take. `news` comes first.
+pub(super) fn as_text(result: &Value, news: &str) -> Value {
     let blocks = result["content"].as_array().into_iter().flatten();
     let texts = blocks.map(|it| {
         let text =
@@ -177,6 +200,7 @@ pub(super) fn as_text(result: &Value) -> Value {
     if text.is_empty() {
         text = "No text.".into();
     }
+    text.insert_str(0, news);
     if text.chars().count() > RESULT_CHARS_MAX {
         text = format!("{text:.RESULT_CHARS_MAX$}\n[You cannot see the rest.]");
     }
@@ -197,7 +221,7 @@ mod tests {
             let answer = http::Response::builder().status(status).body(()).ok();
             let rejected =
                 answer.map(|it| Rejected::read(&it.into_parts().0, body.as_bytes(), true));
-            let progress = Progress { is_sent, rejected, fault: None };
+            let progress = Progress { is_sent, rejected, ..Progress::default() };
             if attempts.pause_after(&progress).is_none() {
                 return (attempts.count, attempts.failure(progress));
             }
@@ -236,7 +260,7 @@ mod tests {
             (&[], Value::Null, "No text."),
         ] {
             let content = Vec::from_iter(texts.iter().map(|text| json!({"text": text})));
-            let read: Value = as_text(&json!({"content": content, "structuredContent": data}));
+            let read: Value = as_text(&json!({"content": content, "structuredContent": data}), "");
             assert_eq!(read["content"][0]["text"], expected);
         }
     }

@@ -225,7 +225,7 @@ impl<'a> Block<'a> {
                 let usual =
                     self.gap_above(at.saturating_sub(1)).unwrap_or(below).min(below).max(row_gap);
                 let follows_gap = above < f32::MAX && above > usual + 0.7 * text_size;
-                rows.push(Row { place: line.place(), cells: Vec::new(), follows_gap });
+                rows.push(Row { place: line.place(), follows_gap, ..Row::default() });
             }
             let Some(row) = rows.last_mut() else { continue };
             for cell in cells {

@@ -1,10 +1,10 @@
 //! Takes the text out of a PDF that nobody sees, as far as that is known without rendering.
 //!
-//! Such text is unpainted, transparent, tiny, or white on white. It stays in the file with an empty
-//! replacement text, so that the words after it keep their places. Poppler itself leaves out the
-//! text outside the page.
+//! Such text is unpainted, transparent, tiny, white on white, or under a patch with another text.
+//! It stays in the file with an empty replacement text, so that the words after it keep their
+//! places. Poppler itself leaves out the text outside the page, and `pictures.rs` finds the rest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use pdf_extract::{
@@ -15,7 +15,7 @@ use pdf_extract::{
 
 use super::{
     NO_PDF,
-    drawings::{Matrix, inherited, numbers, point, product},
+    drawings::{MARKS_MAX, Matrix, inherited, numbers, point, product},
     words::Area,
 };
 
@@ -39,6 +39,9 @@ struct Pen {
     /// True in a colour space whose numbers are amounts of ink, or places in a palette.
     has_special_colors: bool,
     is_clear: bool,
+    /// True if paint may let the page shine through, or is clipped to another shape than a box.
+    is_partial: bool,
+    clip: Option<Area>,
     mode: i64,
     /// None in a font of type 3, which has a scale of its own.
     size: Option<f32>,
@@ -55,6 +58,10 @@ struct Page {
     images: Vec<Area>,
     unseen: Vec<Place>,
     unpainted: Vec<(Place, Area)>,
+    /// Each text with a point in its first letter.
+    texts: Vec<(Place, Area)>,
+    /// The opaque boxes, each with the number of texts before it.
+    patches: Vec<(Area, usize)>,
     operations: usize,
 }
 
@@ -69,6 +76,16 @@ fn is_white(color: &[f32]) -> bool {
 fn covers(area: Area, at: Area) -> bool {
     (area.left - 1.0..area.right + 1.0).contains(&at.left)
         && (area.top - 1.0..area.bottom + 1.0).contains(&at.top)
+}
+
+/// Returns the part of an area that a clipping box leaves; an inverted area for no part.
+fn clipped(area: Area, clip: Option<Area>) -> Area {
+    clip.map_or(area, |it| Area {
+        left: area.left.max(it.left),
+        right: area.right.min(it.right),
+        top: area.top.max(it.top),
+        bottom: area.bottom.min(it.bottom),
+    })
 }
 
 fn rectangle(matrix: Matrix, [x, y, width, height]: [f32; 4]) -> Area {
@@ -94,12 +111,25 @@ impl<'a> Resources<'a> {
     }
 }
 
+fn is_text(operation: &Operation) -> bool {
+    matches!(operation.operator.as_str(), "Tj" | "TJ" | "'" | "\"")
+}
+
 fn is_named(object: Option<&Object>, name: &str) -> bool {
     object.is_some_and(|it| it.as_name().is_ok_and(|it| it == name.as_bytes()))
 }
 
 impl Pen {
     fn follow(&mut self, operation: &Operation, values: &[f32], resources: Resources<'_>) {
+        if operation.operator == "gs" {
+            let entry = |key: &str| resources.entry("ExtGState", operation, key);
+            let differs = |key, usual| entry(key).is_some() && !is_named(entry(key), usual);
+            self.is_partial |= differs("BM", "Normal")
+                || differs("SMask", "None")
+                || entry("ca").is_some_and(|it| it.as_float().is_ok_and(|it| it < 1.0));
+        }
+        // A pattern can have holes.
+        self.is_partial |= operation.operator == "scn" && values.len() < operation.operands.len();
         match (operation.operator.as_str(), values) {
             ("cm", &[a, b, c, d, e, f]) => self.matrix = product(self.matrix, [a, b, c, d, e, f]),
             ("g" | "rg" | "k", _) => {
@@ -135,6 +165,8 @@ impl Page {
     fn add_text(&mut self, place: Place, pen: Pen, line: Matrix) {
         let matrix: Matrix = product(pen.matrix, line);
         let at: Area = point(matrix, 0.0, 0.0);
+        let size: f32 = pen.size.unwrap_or(0.0);
+        self.texts.push((place, point(matrix, size / 4.0, size / 3.0)));
         let is_tiny = pen.size.is_some_and(|it| it.abs() * matrix[2].hypot(matrix[3]) < SIZE_MIN);
         let is_on_white = || self.grounds.iter().rfind(|it| covers(it.0, at)).is_none_or(|it| it.1);
         // The other modes draw an outline, or cut the letters out of later paint.
@@ -143,6 +175,36 @@ impl Page {
             self.unpainted.push((place, at));
         } else if is_tiny || is_only_filled && pen.is_white && is_on_white() {
             self.unseen.push(place);
+        }
+    }
+
+    /// Notes a path that clips or is filled. `is_box` is true if the path is one upright rectangle.
+    fn add_path(&mut self, operator: &str, pen: &mut Pen, path: &[Area], is_box: bool) {
+        let area: Option<Area> = path.first().filter(|_| is_box).map(|it| clipped(*it, pen.clip));
+        match (operator, area) {
+            ("W" | "W*", Some(area)) => pen.clip = Some(area),
+            ("W" | "W*", None) => pen.is_partial = true,
+            ("f" | "f*" | "F" | "B" | "B*" | "b" | "b*", Some(area))
+                if !pen.is_partial && self.patches.len() < MARKS_MAX =>
+            {
+                self.patches.push((area, self.texts.len()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes the texts under a patch that has a text of its own, such as a corrected price. A
+    /// picture of the page cannot tell whose ink it shows there.
+    fn find_replaced(&mut self) {
+        for (area, count) in &self.patches {
+            let (earlier, later) = self.texts.split_at(*count);
+            let is_inside = |(_, at): &&(Place, Area)| {
+                (area.left..area.right).contains(&at.left)
+                    && (area.top..area.bottom).contains(&at.top)
+            };
+            if later.iter().any(|it| is_inside(&it)) {
+                self.unseen.extend(earlier.iter().filter(is_inside).map(|it| it.0));
+            }
         }
     }
 
@@ -165,9 +227,13 @@ impl Page {
         let mut saved: Vec<Pen> = Vec::new();
         let mut path: Vec<Area> = Vec::new();
         let mut line: Matrix = IDENTITY;
+        let mut last_box: Option<Area> = None;
         for (index, operation) in content.operations.iter().enumerate() {
             let values: Vec<f32> = numbers(&operation.operands);
             pen.follow(operation, &values, with);
+            let is_upright: bool = pen.matrix[1] == 0.0 && pen.matrix[2] == 0.0;
+            let is_box: bool = is_upright && path.len() == 1 && path.first() == last_box.as_ref();
+            self.add_path(&operation.operator, &mut pen, &path, is_box);
             let moved = |x, y| product(line, [1.0, 0.0, 0.0, 1.0, x, y]);
             match (operation.operator.as_str(), &values[..]) {
                 ("q", _) => saved.push(pen),
@@ -180,7 +246,9 @@ impl Page {
                 ("l" | "c" | "v" | "y", &[.., x, y]) if let Some(last) = path.last_mut() => {
                     *last = last.with(point(pen.matrix, x, y));
                 }
-                ("re", &[x, y, w, h]) => path.push(rectangle(pen.matrix, [x, y, w, h])),
+                ("re", &[x, y, w, h]) => {
+                    path.push(*last_box.insert(rectangle(pen.matrix, [x, y, w, h])))
+                }
                 ("f" | "f*" | "F" | "B" | "B*" | "b" | "b*", _) if !pen.is_clear => {
                     self.grounds.extend(path.drain(..).map(|area| (area, pen.is_white)));
                 }
@@ -198,7 +266,7 @@ impl Page {
                 }
                 _ => {}
             }
-            if matches!(operation.operator.as_str(), "Tj" | "TJ" | "'" | "\"") {
+            if is_text(operation) {
                 self.add_text((id, index), pen, line);
             }
         }
@@ -221,6 +289,12 @@ impl Page {
         ensure!(depth < DEPTH_MAX, NO_PDF);
         let own = entry("Matrix").and_then(|it| numbers(it.as_array().ok()?).try_into().ok());
         pen.matrix = product(pen.matrix, own.unwrap_or(IDENTITY));
+        if let Some([left, bottom, right, top]) =
+            entry("BBox").and_then(|it| <[f32; 4]>::try_from(numbers(it.as_array().ok()?)).ok())
+        {
+            let edges: Area = rectangle(pen.matrix, [left, bottom, right - left, top - bottom]);
+            pen.clip = Some(clipped(edges, pen.clip));
+        }
         self.draw(id, pen, Resources(outer.0, entry("Resources").or(outer.1)), depth + 1)
     }
 }
@@ -242,11 +316,16 @@ fn blank(pdf: &mut Document, id: ObjectId, indexes: &[usize]) -> Result<()> {
     for (index, operation) in content.operations.into_iter().enumerate() {
         if indexes.binary_search(&index).is_ok() {
             operations.extend([begin.clone(), operation, Operation::new("EMC", Vec::new())]);
-        } else if operation.operator != "BI" {
-            // The library cannot write an inline image, and the text needs none.
+        } else {
             operations.push(operation);
         }
     }
+    write(pdf, id, operations)
+}
+
+fn write(pdf: &mut Document, id: ObjectId, mut operations: Vec<Operation>) -> Result<()> {
+    // The library cannot write an inline image.
+    operations.retain(|it| it.operator != "BI");
     let content: Vec<u8> = Content { operations }.encode()?;
     if let Object::Stream(form) = pdf.get_object_mut(id)? {
         form.set_plain_content(content);
@@ -257,31 +336,59 @@ fn blank(pdf: &mut Document, id: ObjectId, indexes: &[usize]) -> Result<()> {
     Ok(())
 }
 
-/// Returns the file without its invisible text, and the pages that had some; none if there is none.
-pub(super) fn remove(bytes: &[u8]) -> Result<Option<(Vec<u8>, Vec<u32>)>> {
+fn saved(pdf: &mut Document) -> Result<Vec<u8>> {
+    let mut bytes: Vec<u8> = Vec::new();
+    pdf.save_to(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// The versions of a file that Poppler gets, and what is known of its pages.
+#[derive(Default)]
+pub(super) struct Versions {
+    /// The file without its invisible text; none if there is no such text.
+    pub(super) cleaned: Option<Vec<u8>>,
+    /// The file without any text.
+    pub(super) bare: Vec<u8>,
+    pub(super) with_unseen: Vec<u32>,
+    pub(super) with_images: Vec<u32>,
+}
+
+pub(super) fn prepare(bytes: &[u8]) -> Result<Versions> {
     let mut pdf = Document::load_mem(bytes).context(NO_PDF)?;
     ensure!(!pdf.is_encrypted(), "has a password: save it without one");
     let mut found: BTreeMap<ObjectId, Vec<usize>> = BTreeMap::new();
-    let mut pages: Vec<u32> = Vec::new();
+    let mut with_text: BTreeSet<ObjectId> = BTreeSet::new();
+    let mut versions = Versions::default();
     for (number, id) in pdf.get_pages() {
         let resources =
             pdf.get_dictionary(id).ok().and_then(|it| inherited(&pdf, it, b"Resources"));
         let mut page = Page::default();
         page.draw(id, Pen { matrix: IDENTITY, ..Pen::default() }, Resources(&pdf, resources), 0)?;
+        page.find_replaced();
         let is_off_scans =
             |it: &&(Place, Area)| !page.images.iter().any(|area| covers(*area, it.1));
         page.unseen.extend(page.unpainted.iter().filter(is_off_scans).map(|it| it.0));
-        pages.extend((!page.unseen.is_empty()).then_some(number));
+        versions.with_unseen.extend((!page.unseen.is_empty()).then_some(number));
+        versions.with_images.extend((!page.images.is_empty()).then_some(number));
+        with_text.extend(page.texts.iter().map(|((id, _), _)| *id));
         page.unseen.into_iter().for_each(|(id, index)| found.entry(id).or_default().push(index));
-    }
-    if pages.is_empty() {
-        return Ok(None);
     }
     for (id, mut indexes) in found {
         indexes.sort_unstable();
         blank(&mut pdf, id, &indexes)?;
     }
-    let mut bytes: Vec<u8> = Vec::new();
-    pdf.save_to(&mut bytes)?;
-    Ok(Some((bytes, pages)))
+    if !versions.with_unseen.is_empty() {
+        versions.cleaned = Some(saved(&mut pdf)?);
+    }
+    for id in with_text {
+        let mut content = Content::decode(&content_of(&pdf, id)?).context(NO_PDF)?;
+        content.operations.retain(|it| !is_text(it));
+        write(&mut pdf, id, content.operations)?;
+    }
+    // The fields of a form have text, too.
+    for id in pdf.get_pages().into_values() {
+        pdf.get_dictionary_mut(id)?.remove(b"Annots");
+    }
+    versions.bare = saved(&mut pdf)?;
+    Ok(versions)
 }

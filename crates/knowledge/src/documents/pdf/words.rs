@@ -17,7 +17,7 @@ const SPACE_MIN: f32 = 0.08;
 const SPACE_MAX: f32 = 0.8;
 
 /// A rectangle in points from the upper left corner of the page.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub(super) struct Area {
     pub(super) left: f32,
     pub(super) right: f32,

@@ -24,6 +24,7 @@ pub(super) fn put_bot(bot: &Bot) -> wire::Bot {
         webhook: it.webhook.clone(),
         number: it.number.clone(),
         tenant: it.tenant.clone(),
+        groups: it.groups.clone(),
     };
     let tools = |(name, it): &(String, BotTools)| {
         (
@@ -84,6 +85,7 @@ fn get_channel(channel: wire::BotChannel) -> Result<BotChannel> {
         webhook: channel.webhook,
         number: channel.number,
         tenant: channel.tenant,
+        groups: channel.groups,
     })
 }
 

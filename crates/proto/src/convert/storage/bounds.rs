@@ -74,6 +74,7 @@ pub(super) fn put_bounds(bounds: &Bounds) -> wire::Bounds {
         network: put_network(bounds.network),
         allowed_hosts: bounds.allowed_hosts.as_ref().map(put_hosts),
         waiting_tasks: bounds.waiting_tasks,
+        host_names: bounds.host_names.clone(),
         shares: bounds.shares,
     }
 }
@@ -87,6 +88,7 @@ pub(super) fn get_bounds(bounds: wire::Bounds) -> Result<Bounds> {
         priority: bounds.priority,
         network: get_network(bounds.network)?,
         allowed_hosts: get_hosts(bounds.allowed_hosts)?,
+        host_names: bounds.host_names,
         waiting_tasks: bounds.waiting_tasks,
         shares: bounds.shares,
     })

@@ -3,7 +3,7 @@
 use fleet_core::{
     Event, EventKind,
     commands::{RecordNews, RecordOutage},
-    model::NodeNews,
+    model::{AgentOrder, NodeNews},
 };
 use fleet_types::{AgentId, Epoch, Generation, NodeId, Revision, Timestamp};
 
@@ -60,6 +60,9 @@ fn put_kind(kind: &EventKind) -> wire::event_record::What {
         EventKind::AgentPending { reason } => Wire::AgentPending(put_pending(*reason)),
         EventKind::AgentEvicted { cause } => Wire::AgentEvicted(put_cause(*cause)),
         EventKind::AgentKept => Wire::AgentKept(true),
+        EventKind::AgentOrdered(AgentOrder::Start) => Wire::StartOrdered(true),
+        EventKind::AgentOrdered(AgentOrder::Stop) => Wire::StopOrdered(true),
+        EventKind::AgentOrdered(AgentOrder::Restart) => Wire::RestartOrdered(true),
         EventKind::AgentDeleted => Wire::AgentDeleted(true),
         EventKind::HomeLeftBehind => Wire::HomeLeftBehind(true),
         EventKind::HomeCopyUsed { copy, former, behind_ms, is_whole } => {
@@ -151,9 +154,9 @@ pub(super) fn put_event(e: &Event) -> wire::EventRecord {
     }
 }
 
-pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
+fn get_kind(what: wire::event_record::What) -> Result<EventKind> {
     use wire::event_record::What as Wire;
-    let what = match need("event", e.what)? {
+    Ok(match what {
         Wire::AgentPlaced(w) => EventKind::AgentPlaced {
             generation: Generation(w.generation),
             evidence: get_evidence(w.evidence)?,
@@ -161,6 +164,9 @@ pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
         Wire::AgentPending(reason) => EventKind::AgentPending { reason: get_pending(reason)? },
         Wire::AgentEvicted(cause) => EventKind::AgentEvicted { cause: get_cause(cause)? },
         Wire::AgentKept(_) => EventKind::AgentKept,
+        Wire::StartOrdered(_) => EventKind::AgentOrdered(AgentOrder::Start),
+        Wire::StopOrdered(_) => EventKind::AgentOrdered(AgentOrder::Stop),
+        Wire::RestartOrdered(_) => EventKind::AgentOrdered(AgentOrder::Restart),
         Wire::AgentDeleted(_) => EventKind::AgentDeleted,
         Wire::HomeLeftBehind(_) => EventKind::HomeLeftBehind,
         Wire::HomeCopyUsed(w) => EventKind::HomeCopyUsed {
@@ -210,7 +216,11 @@ pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
             EventKind::PortsQuarantined { block: block(w.port_base, w.port_size)?, by: w.by }
         }
         Wire::PortsReleased(w) => EventKind::PortsReleased { block: block(w.base, w.size)? },
-    };
+    })
+}
+
+pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
+    let what: EventKind = get_kind(need("event", e.what)?)?;
     let agent = (!e.agent.is_empty()).then(|| -> Result<AgentId> {
         Ok(AgentId { fleet: parse("fleet", &e.fleet)?, agent: parse("agent", &e.agent)? })
     });

@@ -64,11 +64,12 @@ pub(super) fn get_command(set: wire::SetHealth) -> Result<SetHealth> {
     Ok(SetHealth { node: NodeId(set.node), health: get(set.health)? })
 }
 
-fn put_ban(Ban { kind, until }: &Ban) -> wire::Ban {
+fn put_ban(Ban { kind, until, witness }: &Ban) -> wire::Ban {
     wire::Ban {
         runtime: kind.runtime.to_string(),
         fleet: kind.fleet.as_ref().map(ToString::to_string),
         until_ms: until.0,
+        witness: *witness,
     }
 }
 
@@ -77,6 +78,7 @@ fn get_ban(ban: wire::Ban) -> Result<Ban> {
     Ok(Ban {
         kind: AgentKind { runtime: parse("runtime", &ban.runtime)?, fleet },
         until: Timestamp(ban.until_ms),
+        witness: ban.witness,
     })
 }
 

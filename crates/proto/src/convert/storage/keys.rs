@@ -18,6 +18,7 @@ pub fn encode_key(key: &core::Key) -> Vec<u8> {
         Key::Purge(agent) => (b'p', agent.to_string()),
         Key::Bundle(fleet, digest) => (b'u', format!("{fleet}/{digest}")),
         Key::Notifier(name) => (b'o', name.to_string()),
+        Key::Site(core::model::SitePart::Host(number)) => (b'v', format!("host/{number:020}")),
         Key::Site(part) => (b'v', part.as_str().into()),
         Key::Task(id) => (b'k', id.to_string()),
         Key::TaskText(core::model::TextKey::Prompt(id)) => (b'x', format!("{id}/prompt")),

@@ -132,7 +132,7 @@ coded!(put_pending, get_pending, core::PendingReason, "pending reason",
     9 => core::PendingReason::OldRuntime, 10 => core::PendingReason::NotApart,
     11 => core::PendingReason::RoomKept, 12 => core::PendingReason::HomeOld,
     13 => core::PendingReason::HomeAway, 14 => core::PendingReason::NodesAwaited,
-    15 => core::PendingReason::NoVersion);
+    15 => core::PendingReason::NoVersion, 16 => core::PendingReason::NoSandbox);
 coded!(put_change_state, get_change_state, core::ChangeState, "state of a change",
     1 => core::ChangeState::Running, 2 => core::ChangeState::Done, 3 => core::ChangeState::Stopped,
     4 => core::ChangeState::Replaced, 5 => core::ChangeState::Undone);

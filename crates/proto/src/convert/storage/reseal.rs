@@ -15,7 +15,7 @@ fn put_value(value: &Resealed) -> wire::Resealed {
         SealedPlace::Secret(fleet, name, version) => {
             (Kind::Secret, fleet.as_str(), name.as_str(), *version)
         }
-        SealedPlace::Site(part) => (Kind::Site, "", part.as_str(), 0),
+        SealedPlace::Site(part) => (Kind::Site, "", part.as_str(), part.number()),
         SealedPlace::BackupTarget => (Kind::BackupTarget, "", "", 0),
         SealedPlace::Notifier(name) => (Kind::Notifier, "", name.as_str(), 0),
         SealedPlace::Schedule((fleet, name)) => (Kind::Schedule, fleet.as_str(), name.as_str(), 0),
@@ -42,7 +42,7 @@ fn get_value(value: wire::Resealed) -> Result<Resealed> {
     let place: SealedPlace = match kind {
         Kind::Unspecified => return Err(Malformed::Field("kind of an encrypted value")),
         Kind::Secret => SealedPlace::Secret(fleet()?, parse("secret", &name)?, number),
-        Kind::Site => SealedPlace::Site(super::site::get_part(&name)?),
+        Kind::Site => SealedPlace::Site(super::site::get_part(&name, number)?),
         Kind::BackupTarget => SealedPlace::BackupTarget,
         Kind::Notifier => SealedPlace::Notifier(parse("notifier", &name)?),
         Kind::Schedule => SealedPlace::Schedule((fleet()?, parse("schedule", &name)?)),

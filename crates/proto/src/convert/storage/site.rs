@@ -9,27 +9,33 @@ use fleet_types::{Revision, Timestamp};
 use super::{Malformed, Result, hash, parse};
 use crate::storage as wire;
 
-pub(super) fn get_part(name: &str) -> Result<SitePart> {
-    let part = SitePart::ALL.into_iter().find(|it| it.as_str() == name);
+pub(super) fn get_part(name: &str, number: u64) -> Result<SitePart> {
+    let part =
+        SitePart::ALL.into_iter().chain([SitePart::Host(number)]).find(|it| it.as_str() == name);
     part.ok_or(Malformed::Field("part of the domain's settings"))
 }
 
 pub(super) fn put_value(value: &SiteValue) -> wire::SiteRecord {
     let SiteValue { part, sealed, revision } = value.clone();
-    wire::SiteRecord { part: part.as_str().into(), sealed, revision: revision.0 }
+    wire::SiteRecord {
+        part: part.as_str().into(),
+        sealed,
+        revision: revision.0,
+        number: part.number(),
+    }
 }
 
 pub(super) fn get_value(value: wire::SiteRecord) -> Result<SiteValue> {
-    let wire::SiteRecord { part, sealed, revision } = value;
-    Ok(SiteValue { part: get_part(&part)?, sealed, revision: Revision(revision) })
+    let wire::SiteRecord { part, sealed, revision, number } = value;
+    Ok(SiteValue { part: get_part(&part, number)?, sealed, revision: Revision(revision) })
 }
 
 pub(super) fn put_set(set: &SetSite) -> wire::SiteRecord {
-    wire::SiteRecord { part: set.part.as_str().into(), sealed: set.sealed.clone(), revision: 0 }
+    put_value(&SiteValue { part: set.part, sealed: set.sealed.clone(), revision: Revision(0) })
 }
 
 pub(super) fn get_set(set: wire::SiteRecord) -> Result<SetSite> {
-    Ok(SetSite { part: get_part(&set.part)?, sealed: set.sealed })
+    Ok(SetSite { part: get_part(&set.part, set.number)?, sealed: set.sealed })
 }
 
 fn put_session(session: &LoginSession) -> wire::LoginSession {

@@ -2,7 +2,7 @@
 
 use fleet_core::{
     commands::{NoteTroubles, TroubleNote},
-    model::{Failure, KeeperSetback, Search, Troubles},
+    model::{Crashes, Failure, KeeperSetback, Search, Troubles},
 };
 use fleet_types::{Generation, NodeId, Revision, Timestamp};
 
@@ -22,6 +22,7 @@ fn put_failure(failure: &Failure) -> wire::AgentFailure {
         symptom: put_symptom(failure.symptom),
         awaits_reply: failure.awaits_reply,
         moves: failure.moves,
+        ran_ms: failure.ran_ms,
         search: failure.search.as_ref().map(|search| wire::NodeSearch {
             began_ms: search.began.0,
             tried: numbers(&search.tried),
@@ -40,6 +41,7 @@ fn get_failure(failure: wire::AgentFailure) -> Result<Failure> {
         symptom: get_symptom(failure.symptom)?,
         awaits_reply: failure.awaits_reply,
         moves: failure.moves,
+        ran_ms: failure.ran_ms,
         search: failure.search.map(|search| Search {
             began: Timestamp(search.began_ms),
             tried: nodes(search.tried),
@@ -58,6 +60,15 @@ pub(super) fn put(troubles: &Troubles) -> wire::Troubles {
     wire::Troubles {
         failure: troubles.failure.as_ref().map(put_failure),
         setbacks: troubles.setbacks.iter().map(setback).collect(),
+        crashes: troubles.crashes.map(|it| wire::AgentCrashes {
+            definition: it.definition.0,
+            restarts: it.restarts,
+            count: it.count,
+            first_ms: it.first.0,
+            last_ms: it.last.0,
+            longest_gap_ms: it.longest_gap_ms,
+            is_cured: it.is_cured,
+        }),
     }
 }
 
@@ -70,6 +81,15 @@ pub(super) fn get(troubles: wire::Troubles) -> Result<Troubles> {
     Ok(Troubles {
         failure: troubles.failure.map(get_failure).transpose()?,
         setbacks: troubles.setbacks.into_iter().map(setback).collect(),
+        crashes: troubles.crashes.map(|it| Crashes {
+            definition: Revision(it.definition),
+            restarts: it.restarts,
+            count: it.count,
+            first: Timestamp(it.first_ms),
+            last: Timestamp(it.last_ms),
+            longest_gap_ms: it.longest_gap_ms,
+            is_cured: it.is_cured,
+        }),
     })
 }
 

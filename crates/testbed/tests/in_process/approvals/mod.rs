@@ -1,8 +1,15 @@
 //! A held task, and a bot's call of a tool in `confirm`, go on only after a person's word.
 
 mod cuts;
+mod outcomes;
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use fleet_proto::v1::{
     self, GrantRole, Role, SubmitTaskRequest, Task,
@@ -50,8 +57,9 @@ fleets:
             bank: {route: bank, use: [pay], confirm: [pay]}
 "#;
 
-/// An MCP server. The argument `end` lets a call fail, or lose its answer.
-fn serve(request: &Request<String>) -> Response<String> {
+/// An MCP server. The argument `end` lets a call fail, or lose its answer. With `twice`, the first
+/// call loses its answer, and each repeat is an error.
+fn serve(request: &Request<String>, has_refunded: &AtomicBool) -> Response<String> {
     let asked: Value = serde_json::from_str(request.body()).unwrap_or_default();
     let status = |code: u16| Response::builder().status(code).body(String::new()).unwrap();
     let tool = |name: &str| json!({"name": name, "inputSchema": {"type": "object"}});
@@ -65,12 +73,25 @@ fn serve(request: &Request<String>) -> Response<String> {
         }),
         "tools/list" => json!({"tools": [tool("refund"), tool("pay")]}),
         "tools/call" if end == "cut" => return status(Server::HANG_UP),
+        "tools/call" if end == "twice" && !has_refunded.swap(true, Ordering::Relaxed) => {
+            return status(Server::HANG_UP);
+        }
+        "tools/call" if end == "twice" => {
+            json!({"content": [{"type": "text", "text": "Refunded already"}], "isError": true})
+        }
+        "tools/call" if end == "internal" => {
+            let error: Value = json!({"code": -32603, "message": "Database gone"});
+            return answer(&json!({"jsonrpc": "2.0", "id": asked["id"], "error": error}));
+        }
         "tools/call" => {
             json!({"content": [{"type": "text", "text": "Receipt 17"}], "isError": end == "error"})
         }
         _ => return status(202),
     };
-    let reply: Value = json!({"jsonrpc": "2.0", "id": asked["id"], "result": result});
+    answer(&json!({"jsonrpc": "2.0", "id": asked["id"], "result": result}))
+}
+
+fn answer(reply: &Value) -> Response<String> {
     Response::builder().header("content-type", "application/json").body(reply.to_string()).unwrap()
 }
 
@@ -86,7 +107,8 @@ fn calls(shop: &Server) -> Vec<(Value, String)> {
 
 /// Creates the bot, and returns the server of its tools.
 async fn open_shop(admin: Channel) -> Server {
-    let shop: Server = Server::start(serve).await;
+    let has_refunded: Arc<AtomicBool> = Arc::default();
+    let shop: Server = Server::start(move |request| serve(request, &has_refunded)).await;
     let name: String = "fleets/f/secrets/chat".into();
     let token = v1::SetSecretRequest { name, value: "1:token".into(), ..Default::default() };
     SecretServiceClient::new(admin.clone()).set_secret(token).await.unwrap();
@@ -97,8 +119,18 @@ async fn open_shop(admin: Channel) -> Server {
 }
 
 /// Calls a tool as a gateway does, and returns what the model reads.
-async fn ask(bot: &Client, guest: &str, tool: &str, mut arguments: Value) -> String {
-    arguments["_fleet"] = json!({"conversation": guest, "guest": guest, "message": "m"});
+async fn ask(bot: &Client, guest: &str, tool: &str, arguments: Value) -> String {
+    ask_in(bot, [guest, "m"], tool, arguments).await
+}
+
+/// Like [`ask`], in the turn for one message of a guest.
+async fn ask_in(
+    bot: &Client,
+    [guest, message]: [&str; 2],
+    tool: &str,
+    mut arguments: Value,
+) -> String {
+    arguments["_fleet"] = json!({"conversation": guest, "guest": guest, "message": message});
     let params: Value = json!({"name": tool, "arguments": arguments});
     let request: Value =
         json!({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params});
@@ -203,10 +235,7 @@ fn a_call_leaves_once_after_the_word_of_an_owner_who_may_approve() {
         let rules: Value =
             serde_json::from_str(include_str!("../../../../../gateways/rules.json")).unwrap();
         assert!(note.starts_with(rules["desk"]["note"].as_str().unwrap()), "{note}");
-        assert!(
-            note.contains("refund was approved, and is done. The result: Receipt 17"),
-            "{note}"
-        );
+        assert!(note.contains(") was approved, and is done. The result: Receipt 17"), "{note}");
         assert!(ask(bot, GUEST, "refund", arguments.clone()).await.contains("Receipt 17"));
         assert_eq!(Vec::from_iter(calls(shop).into_iter().map(|it| it.0)), [arguments]);
         assert!(bed.received(BOT).iter().all(|it| !it.text.contains("euros")));
@@ -228,7 +257,7 @@ fn a_guest_hears_of_a_decline_an_error_a_doubt_and_an_expiry() {
         bed.tasks().decline_task(refusal(&declined)).await.unwrap();
         let (task, note) = outcome(bed, &declined).await;
         assert_end(&task, State::Cancelled, Reason::Declined, 0);
-        assert!(note.contains("refund was declined. Nothing was done."), "{note}");
+        assert!(note.contains("with {}) was declined. Nothing was done."), "{note}");
         let late = bed.tasks().approve_task(approval(&declined)).await.unwrap_err();
         assert_refused(&late, Code::FailedPrecondition, "TASK_NOT_HELD");
         let retry = v1::RetryTaskRequest { name: declined, ..Default::default() };
@@ -255,7 +284,7 @@ fn a_guest_hears_of_a_decline_an_error_a_doubt_and_an_expiry() {
         skip_calendar(Duration::from_secs(24 * 3_600));
         let (task, note) = outcome(bed, &forgotten).await;
         assert_end(&task, State::Failed, Reason::DeadlinePassed, 0);
-        assert!(note.contains("pay has expired"), "{note}");
+        assert!(note.contains("with {}) has expired"), "{note}");
         assert_eq!(calls(shop).len(), 2);
     });
 }

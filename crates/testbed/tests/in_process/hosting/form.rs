@@ -106,6 +106,7 @@ fn an_edit_opens_no_tool_and_touches_nothing_of_the_operator() {
             (json!({"audience": "AUDIENCE_ME"}), "EDIT_NOT_ALLOWED"),
             (json!({"audience": "AUDIENCE_EVERYONE"}), "EDIT_NOT_ALLOWED"),
             (json!({"persona": "x".repeat(20_000)}), "BOT_INVALID"),
+            (json!({"persona": ""}), "BOT_INVALID"),
             (json!({"channels": {"slack": {}}}), "BOT_INVALID"),
             (of_channel(json!({"invite": ["*"]})), "BOT_INVALID"),
             (of_channel(json!({"invite": ["@ada"]})), "BOT_INVALID"),
@@ -124,6 +125,26 @@ fn an_edit_opens_no_tool_and_touches_nothing_of_the_operator() {
         owner.refused("Hosting/UndoBotEdit", json!({"name": BOT}), "NOTHING_TO_UNDO").await;
         owner.refused("Hosting/EditBot", with_token("Hi", "1:x"), "EDIT_NOT_ALLOWED").await;
     });
+}
+
+#[test]
+fn an_audience_that_cannot_work_is_refused_in_the_owners_words() {
+    for (channel, offered, words) in [
+        ("web: {}", 1, "audience: must be everyone"),
+        ("telegram: {token: chat}", 2, "audience: has nobody in telegram"),
+    ] {
+        run(async move |bed| {
+            let manifest: String = MANIFEST
+                .replace("audience: invited", "audience: everyone")
+                .replace("telegram: {token: chat, me: 4711, invited: 4712}", channel);
+            let (_, owner) = start(bed, &manifest).await;
+            let shown: Value = owner.ok("Hosting/GetBotForm", json!({"name": BOT})).await;
+            assert_eq!(shown["form"]["audiences"].as_array().unwrap().len(), offered, "{shown}");
+            let edit: Value = json!({"name": BOT, "audience": "AUDIENCE_INVITED"});
+            let refusal: String = owner.refused("Hosting/EditBot", edit, "BOT_INVALID").await;
+            assert!(refusal.contains(words), "{refusal}");
+        });
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod fleets;
 mod form;
+mod host_names;
 mod invitations;
 mod provisioners;
 

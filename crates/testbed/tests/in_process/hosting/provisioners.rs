@@ -20,10 +20,11 @@ const APPLY: &str = "Manifest/ApplyManifest";
 const GRANT: &str = "Grant/CreateGrant";
 const BOUNDS: &str = "bounds: {agents: 2, network: internet}";
 
+/// States no network, so that the default `internet` holds.
 fn back_end_grant() -> Value {
     json!({"grantId": "shop", "role": "GRANT_ROLE_PROVISIONER", "may": ["edit"], "provisioning": {
         "fleetPrefix": "shop-", "fleets": 2, "providerUrls": ["https://models.invalid/v1"],
-        "bounds": {"agents": 2, "network": "NETWORK_INTERNET"}}})
+        "bounds": {"agents": 2}}})
 }
 
 async fn token_of(admin: &Person, grant: Value) -> String {

@@ -1,8 +1,9 @@
 //! Providers fail with the statuses and bodies of the real services.
 
+use fleet_proto::v1::{Bot, BotChannel, bot::Audience};
 use fleet_testbed::run;
 use futures::future::join_all;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{provider::*, *};
 
@@ -122,7 +123,7 @@ fn a_fallback_hides_every_fault_of_the_provider() {
             let [tried]: [_; 1] = first.take().try_into().expect("one call, and then a pause");
             let expected = String::from_utf8_lossy(tried.body()).replace("large", "small");
             assert_eq!(spare.take()[1].body(), &expected);
-            set_secret(bed, "key", &format!("{KEY}{number}")).await;
+            store_secret(bed, "key", &format!("{KEY}{number}"), true).await;
             assert_eq!([first.take().len(), spare.take().len()], [1, 1], "the trials of the key");
         }
         // No fallback follows the first output, and none changes the model of embeddings.
@@ -132,6 +133,54 @@ fn a_fallback_hides_every_fault_of_the_provider() {
         assert_eq!(agent.post("/models/main/embeddings", &json!({"model": "e"})).await.status, 503);
         assert!(spare.take().is_empty());
     });
+}
+
+/// Creates a bot with a web chat, and returns its client.
+async fn bot_with(bed: &Testbed, routes: &[(&str, ModelRoute)]) -> Client {
+    set_secret(bed, "key", KEY).await;
+    bed.create_fleet_with("f", fleet(routes)).await;
+    let channels = [("web".into(), BotChannel::default())].into();
+    let bot: Bot = Bot { audience: Audience::Everyone.into(), channels, ..Bot::default() };
+    let request = fleet_testbed::agent_request("f/a", |it| {
+        it.runtime = "nanobot".into();
+        it.command.clear();
+        it.model = "main/large".into();
+        it.bot = Some(bot.clone());
+    });
+    bed.agents().create_agent(request).await.unwrap();
+    let node = bed.node(bed.wait_ready("f/a").await);
+    pass(2).await;
+    node.for_agents().with_bearer(&node.key_of("f/a"))
+}
+
+#[test]
+fn a_guest_waits_two_minutes_for_a_silent_model_and_only_once() {
+    const PING: &str = ": waiting\n\n";
+    const PINGS: Reply = Reply(200, EVENTS, &[CREATED, MINUTE, PING, MINUTE, PING, HANG]);
+    // The route's timeout, whether it has a fallback, the reply, and the guest's wait.
+    for (timeout_seconds, has_fallback, reply, wait_s) in [
+        (0, false, SILENT, 120),
+        (0, false, PINGS, 120),
+        (0, false, Reply(200, EVENTS, &[MINUTE, WORD, MINUTE, PING, HANG]), 180),
+        (0, true, SILENT, 180),
+        (3, true, PINGS, 123),
+        (400, false, SILENT, 400),
+    ] {
+        run(async move |bed| {
+            let provider = Provider::start().await;
+            let fallback = Vec::from_iter(has_fallback.then(|| "main/small".to_owned()));
+            let main = ModelRoute { fallback, timeout_seconds, ..route(&provider) };
+            let bot: Client = bot_with(bed, &[("main", main)]).await;
+            provider.answer(reply);
+            let began: Instant = Instant::now();
+            let Answer { status, body, .. } = ask(&bot).await;
+            assert!(began.elapsed().as_secs().abs_diff(wait_s) <= 2, "{:?}", began.elapsed());
+            assert!(status < 500 && body.contains("turn ends"), "{reply:?}: {status} {body}");
+            // A quick failure is worth the gateway's repeat.
+            provider.answer(DOWN);
+            assert_eq!(ask(&bot).await.status, 503);
+        });
+    }
 }
 
 #[test]

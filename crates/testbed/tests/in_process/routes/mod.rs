@@ -46,8 +46,12 @@ async fn pass(seconds: u64) {
 
 /// Sets a secret of the fleet `f`, and gives the nodes time to get the value.
 async fn set_secret(bed: &Testbed, name: &str, value: &str) {
-    let name = format!("fleets/f/secrets/{name}");
-    let secret = SetSecretRequest { name, value: value.into(), ..Default::default() };
+    store_secret(bed, name, value, false).await;
+}
+
+async fn store_secret(bed: &Testbed, name: &str, value: &str, allow_refused_key: bool) {
+    let (name, value) = (format!("fleets/f/secrets/{name}"), value.into());
+    let secret = SetSecretRequest { name, value, allow_refused_key, ..Default::default() };
     SecretServiceClient::new(bed.admin()).set_secret(secret).await.unwrap();
     pass(2).await;
 }

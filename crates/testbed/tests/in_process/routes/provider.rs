@@ -27,6 +27,8 @@ pub const JSON: &str = "application/json";
 pub const EVENTS: &str = "text/event-stream";
 /// A piece at which the provider falls silent.
 pub const HANG: &str = "hang";
+/// A piece at which the provider pauses for a minute.
+pub const MINUTE: &str = "minute";
 /// A piece at which the provider closes the connection.
 pub const CUT: &str = "cut";
 
@@ -51,6 +53,10 @@ async fn frame(piece: &'static str) -> io::Result<Frame<Bytes>> {
     sleep(Duration::from_millis(1)).await;
     match piece {
         HANG => pending().await,
+        MINUTE => {
+            sleep(Duration::from_secs(60)).await;
+            Ok(Frame::data("\n".into()))
+        }
         CUT => Err(io::Error::other(CUT)),
         _ => Ok(Frame::data(piece.into())),
     }

@@ -34,7 +34,7 @@ impl Backups {
     pub fn open(desk: &Desk) -> Result<Self> {
         let location: String = format!("{}/backups", desk.shared.display());
         fs::create_dir(&location)?;
-        let password: String = desk.run(&["backup", "to", &location])?;
+        let password: String = desk.run(&["backup", "to", &location, "--allow-own-disk"])?;
         Ok(Self { location, password, latest: None })
     }
 

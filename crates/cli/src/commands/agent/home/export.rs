@@ -19,6 +19,7 @@ use crate::{
     lookup::{get_agent, parse_agent},
     output::{
         file::{directory_of, save},
+        scratch::Remover,
         size,
     },
 };
@@ -68,6 +69,7 @@ pub async fn download<S: Stream<Item = Result<Vec<u8>, Status>> + Unpin>(
         return interruptible(write(open.await?, &mut stdout())).await.map(drop);
     }
     let mut new = create(file, force)?;
+    let _remover: Remover = Remover::of(new.path())?;
     let bytes = interruptible(write(open.await?, &mut new)).await?;
     save(new, file, force)?;
     eprintln!("{what} is in {} ({})", file.display(), size(bytes));

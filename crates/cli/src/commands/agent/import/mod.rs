@@ -65,6 +65,9 @@ pub struct Import {
     /// Let all people who can write to the agent share its shell and its conversations
     #[arg(long)]
     people_trust_each_other: bool,
+    /// Accept that this channel loses messages, as while the agent is away; may be repeated
+    #[arg(long, value_name = "CHANNEL")]
+    may_lose_messages: Vec<String>,
     /// Runtime whose rules apply
     #[arg(long, default_value = "openclaw")]
     runtime: String,
@@ -152,6 +155,14 @@ async fn fill(
     upload(client, target, move |to| source.pack(to, &moves)).await
 }
 
+fn add_directive(config: &mut Value, name: &str, value: Value) {
+    if let Some(keys) = config.as_object_mut()
+        && let Some(directives) = keys.entry("fleet-cluster").or_insert(json!({})).as_object_mut()
+    {
+        directives.insert(name.into(), value);
+    }
+}
+
 /// Carries out `agent import`.
 pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
     let Import { agent, wait, dry_run, .. } = &args;
@@ -172,11 +183,11 @@ pub async fn run(global: &Global, client: &Client, args: Import) -> Result<()> {
     for note in config::derive(&mut config, &rules, &moves, |path| source.has(path))? {
         eprintln!("{note}");
     }
-    if args.people_trust_each_other
-        && let Some(keys) = config.as_object_mut()
-        && let Some(directives) = keys.entry("fleet-cluster").or_insert(json!({})).as_object_mut()
-    {
-        directives.insert("people_trust_each_other".into(), true.into());
+    if args.people_trust_each_other {
+        add_directive(&mut config, "people_trust_each_other", true.into());
+    }
+    if !args.may_lose_messages.is_empty() {
+        add_directive(&mut config, "may_lose_messages", json!(args.may_lose_messages));
     }
     spec.config_json = config.to_string();
     let shown = masked::yaml(&spec.config_json);

@@ -13,10 +13,10 @@ use fleet_text::Text;
 use fleet_types::limits::{HOME_IMPORT_BYTES_MAX, TEXT_BYTES_MAX};
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use tar::{Builder, EntryType, Header};
-use tempfile::TempDir;
 use walkdir::{DirEntry, WalkDir};
 
 use super::config::{Moves, fits};
+use crate::output::scratch::Scratch;
 
 /// Greatest depth at which the configuration file is looked for. A backup holds the absolute path of
 /// the directory below folders of its own.
@@ -30,17 +30,16 @@ pub(super) struct Source {
     /// Further folders on this machine, each after its place below HOME.
     folders: Vec<(PathBuf, PathBuf)>,
     /// Holds the unpacked archive, if the source is one.
-    unpacked: Option<TempDir>,
+    unpacked: Option<Scratch>,
 }
 
 /// Unpacks an archive into a directory that only this user can read.
-fn unpack(from: impl Read) -> Result<TempDir> {
+fn unpack(from: impl Read) -> Result<Scratch> {
     let mut from = BufReader::new(from);
     let is_gzip = from.fill_buf()?.starts_with(&[0x1f, 0x8b]);
     let from: Box<dyn Read> =
         if is_gzip { Box::new(MultiGzDecoder::new(from)) } else { Box::new(from) };
-    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-    let unpacked = tempfile::Builder::new().permissions(mode).tempdir()?;
+    let unpacked: Scratch = Scratch::new(&std::env::temp_dir(), "fleet-cluster-import-")?;
     let mut archive = tar::Archive::new(from.take(HOME_IMPORT_BYTES_MAX));
     // The entry `./` of an archive sets the mode of the directory that it is unpacked into.
     archive.unpack(unpacked.path().join("files"))?;
@@ -91,7 +90,7 @@ impl Source {
             let file = File::open(path).with_context(|| format!("reading {}", path.display()))?;
             (!path.is_dir()).then(|| unpack(file).with_context(unpacking)).transpose()?
         };
-        let root = unpacked.as_ref().map_or(path, TempDir::path).canonicalize()?;
+        let root = unpacked.as_ref().map_or(path, Scratch::path).canonicalize()?;
         let directory = find(&root, &rules).with_context(|| path.display().to_string())?;
         Ok(Self { rules, directory, folders: Vec::new(), unpacked })
     }

@@ -46,6 +46,8 @@ pub const WEB_RUNTIME: &str = "nanobot";
 
 /// The instructions and tools for the audience `me` fill most of a smaller context.
 const SMALL_CONTEXT_TOKENS: u64 = 16_000;
+/// They take about 6,200 tokens in nanobot, and the answer needs an eighth of the context.
+const OWNER_CONTEXT_TOKENS_MIN: u64 = 7_000;
 
 /// Checks the options that need no server, and reads the persona's file.
 pub fn read_options(args: &mut Setup) -> Result<()> {
@@ -208,13 +210,6 @@ async fn ask_key_and_model(
                 );
             }
             let context_tokens = provider.loaded_context(&key, &name).await.or(context_tokens);
-            if let Some(tokens) = context_tokens.filter(|it| (1..SMALL_CONTEXT_TOKENS).contains(it))
-            {
-                eprintln!(
-                    "warning: {name} reads only {tokens} tokens at once, and the audience `me` \
-                     needs more: enlarge the server's context, for Ollama by OLLAMA_CONTEXT_LENGTH"
-                );
-            }
             let transcriber = provider::transcriber(&models);
             let takes_tools =
                 provider.try_model(&key, &name, true).await.state() == State::Answered;
@@ -270,6 +265,22 @@ async fn ask_audience(args: &Setup, account: &Account, bot_exists: bool) -> Resu
     AUDIENCE.ask(args.audience.as_deref(), check).await
 }
 
+/// Refuses a model in whose context no message of the audience `me` would fit.
+fn check_owner_context(name: &str, context_tokens: Option<u64>) -> Result<()> {
+    let Some(tokens @ 1..SMALL_CONTEXT_TOKENS) = context_tokens else { return Ok(()) };
+    let remedy: String = format!(
+        "enlarge the server's context to {SMALL_CONTEXT_TOKENS} tokens, for Ollama by \
+         OLLAMA_CONTEXT_LENGTH"
+    );
+    ensure!(
+        tokens >= OWNER_CONTEXT_TOKENS_MIN,
+        "{name} reads only {tokens} tokens at once, too few for the instructions and tools of the \
+         audience `me`: {remedy}, or choose another model"
+    );
+    eprintln!("warning: instructions and tools fill most of {name}'s {tokens} tokens: {remedy}");
+    Ok(())
+}
+
 /// Asks all questions that no option answers. A `way` comes with its steps at the service.
 pub async fn ask_all(
     args: &Setup,
@@ -312,6 +323,9 @@ pub async fn ask_all(
             _ => bail!("write yes or no"),
         };
         has_web_chat = WEB_CHAT.ask(None, check).await?;
+    }
+    if !has_web_chat && !matches!(chat, Some((_, Audience::Everyone))) {
+        check_owner_context(&model.name, model.context_tokens)?;
     }
     let time_zone = args.time_zone.clone().unwrap_or_else(own_zone);
     eprintln!("  the bot's time zone is {time_zone}; `time_zone` in the manifest changes it");
@@ -362,4 +376,18 @@ pub async fn missing_secrets(
         secrets.extend(account.map(|account| (name, account.token)));
     }
     Ok(secrets)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_owner_gets_no_bot_whose_context_holds_no_message() {
+        let refusal: String = check_owner_context("m", Some(4_096)).unwrap_err().to_string();
+        assert!(refusal.contains("4096") && refusal.contains("OLLAMA_CONTEXT_LENGTH"), "{refusal}");
+        for tokens in [None, Some(0), Some(8_192), Some(128_000)] {
+            assert!(check_owner_context("m", tokens).is_ok(), "{tokens:?}");
+        }
+    }
 }

@@ -31,6 +31,11 @@ const VERIFY_TOKEN: Question =
     hidden("Verify token (hidden; a word that you invent)", "--verify-token-file");
 const ACCOUNT: Question =
     Question { text: "Phone number ID (not the number)", option: "--account", is_secret: false };
+const LOSS: Question = Question {
+    text: "Go on with the socket, and accept that loss (yes or no)",
+    option: "--may-lose-messages",
+    is_secret: false,
+};
 
 /// The way on which a service's messages reach the bot.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,6 +54,7 @@ pub fn check_options(args: &Setup) -> Result<()> {
     let called = "whatsapp_cloud, or to slack without --app-token-file";
     for (option, is_stated, fits, channel) in [
         (APP_TOKEN.option, args.app_token_file.is_some(), is_slack, "slack"),
+        (LOSS.option, args.may_lose_messages, is_slack, "slack"),
         (APP_SECRET.option, args.app_secret_file.is_some(), is_called, called),
         ("--channel-server", args.channel_server.is_some(), is_called, called),
         (VERIFY_TOKEN.option, args.verify_token_file.is_some(), is_cloud, "whatsapp_cloud"),
@@ -73,6 +79,15 @@ pub fn needed_options(args: &Setup) -> [(&'static str, bool); 4] {
         (ACCOUNT.option, is_cloud && args.account.is_none()),
         (VERIFY_TOKEN.option, is_cloud && args.verify_token_file.is_none()),
     ]
+}
+
+/// Refuses Slack's socket, unless the user accepts its loss of messages.
+pub fn ask_for_loss() -> Result<()> {
+    eprintln!("Slack's socket drops the messages that arrive while the bot is away.");
+    let way_out = "webhooks lose no message: run `fleet-cluster domain set NAME`, and repeat this \
+                   command without --app-token-file";
+    ensure!(matches!(LOSS.read()?.to_lowercase().as_str(), "y" | "yes"), refusal(way_out.into()));
+    Ok(())
 }
 
 /// Returns the URL that a service calls. Only the ways with webhooks have a domain.
@@ -100,20 +115,22 @@ impl Way {
     /// Returns the way for `--channel`; none for Telegram and the web chat. Slack gets webhooks
     /// where those are possible, because its socket loses messages while the bot is away.
     pub fn choose(args: &Setup, runtime: &str, domain: Option<&str>) -> Result<Option<Self>> {
-        let can_be_called = runtime == WEB_RUNTIME && domain.is_some();
         let wants_calls = args.app_secret_file.is_some() || args.channel_server.is_some();
         let (way, what) = match args.channel {
             Some(Channel::Discord) => return Ok(Some(Self::Discord)),
             Some(Channel::WhatsappCloud) => (Self::Cloud, "--channel whatsapp_cloud"),
             Some(Channel::Slack) => {
-                if args.app_token_file.is_some() || !(can_be_called || wants_calls) {
+                if args.app_token_file.is_some() || !(domain.is_some() || wants_calls) {
                     return Ok(Some(Self::SlackSocket));
                 }
                 (Self::SlackWebhooks, "Slack without --app-token-file")
             }
             _ => return Ok(None),
         };
-        ensure!(runtime == WEB_RUNTIME, "{what} needs --runtime {WEB_RUNTIME}");
+        ensure!(
+            way != Self::Cloud || runtime == WEB_RUNTIME,
+            "{what} needs --runtime {WEB_RUNTIME}"
+        );
         if domain.is_none() {
             return Err(refusal(format!(
                 "{what} needs a domain, because the service calls the cluster: run \
@@ -145,12 +162,9 @@ impl Way {
             Self::SlackWebhooks => {
                 slack(webhook(domain, id, Channel::Slack), "copy the Signing Secret.")
             }
-            Self::SlackSocket => slack(
-                None,
-                "generate an App-Level Token with the scope connections:write.\n\
-                 Slack's socket drops messages while the bot is away. With a domain, nanobot \
-                 gets webhooks instead.",
-            ),
+            Self::SlackSocket => {
+                slack(None, "generate an App-Level Token with the scope connections:write.")
+            }
             Self::Discord => {
                 Ok("1. At https://discord.com/developers/applications, create an application.\n\
                  2. Under Bot, switch Message Content Intent on, and save.\n\

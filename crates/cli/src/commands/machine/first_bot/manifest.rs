@@ -140,6 +140,10 @@ pub fn text(id: &AgentId, runtime: &str, answers: &Answers) -> Result<String> {
             // A server of one's own usually has a private address.
             agent["network"] = "all".into();
         }
+        if chat.settings["app_token"].is_string() {
+            // The user has accepted the loss of Slack's socket.
+            agent["config"]["fleet-cluster"]["may_lose_messages"] = json!(["slack"]);
+        }
         let mut channel = chat.settings.clone();
         if let Audience::Me(id) = audience {
             channel["me"] = id.as_str().into();

@@ -93,6 +93,9 @@ pub struct Setup {
     /// File with Slack's app-level token, for Socket Mode
     #[arg(long, value_name = "FILE")]
     app_token_file: Option<PathBuf>,
+    /// Accept that Socket Mode loses the messages that arrive while the bot is away
+    #[arg(long)]
+    may_lose_messages: bool,
     /// File with the secret that signs webhooks: Slack's signing secret, or Meta's app secret
     #[arg(long, value_name = "FILE")]
     app_secret_file: Option<PathBuf>,
@@ -204,8 +207,14 @@ async fn store(global: &Global, client: &Client, id: &AgentId, secrets: Secrets)
     let voters = secret::voters(global, client).await?;
     for (name, value) in secrets {
         let name = resource::secret(&id.fleet, &name.parse()?);
-        let request =
-            SetSecretRequest { name, value, request_id: request_id(), ..Default::default() };
+        let request = SetSecretRequest {
+            name,
+            value,
+            request_id: request_id(),
+            // The interview has tried the key, and the route may still lead to an earlier provider.
+            allow_refused_key: true,
+            ..Default::default()
+        };
         call!(voters, SecretServiceClient::set_secret, request).await?;
     }
     Ok(())
@@ -254,6 +263,9 @@ pub async fn run(global: &Global, mut args: Setup) -> Result<ExitCode> {
             cluster::runtime(&client, args.runtime.as_deref(), present.as_deref()).await?;
         let domain = cluster::domain(&client, args.channel).await?;
         let way = Way::choose(&args, &runtime, domain.as_deref())?;
+        if way == Some(Way::SlackSocket) && !args.may_lose_messages {
+            login::ask_for_loss()?;
+        }
         let steps = way.map(|it| it.first_steps(&id, domain.as_deref())).transpose()?;
         let asking = interview::ask_all(&args, &runtime, way.zip(steps), present.is_some());
         let answers = Box::pin(asking).await?;

@@ -2,6 +2,7 @@
 //!
 //! Read `session.rs` first, which describes the steps of a session.
 //!
+//! - `builds.rs` names the builds of agents, and sends a host its orders for builds.
 //! - `changes.rs` wakes a session when a record changes that concerns its host.
 //! - `conditions.rs` collects the facts for the condition of an agent.
 //! - `loads.rs` polls a host for the memory and the processor time of its agents.
@@ -10,6 +11,7 @@
 //! - `observations.rs` holds the reports of all hosts in memory.
 //! - `reports.rs` records in the state those reports that the state needs.
 
+mod builds;
 mod changes;
 mod conditions;
 mod files;

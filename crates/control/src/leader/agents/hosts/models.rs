@@ -166,6 +166,7 @@ impl Exchange<'_> {
         meters.note_failing(self.node(), answer.failing_routes);
         meters.refusals.note(self.node(), answer.failed_calls, answer.good_call_ages_ms);
         meters.note_shutdowns(self.node(), answer.shutdown_dates);
+        meters.trials.note_steps(self.node(), answer.trial_steps);
         self.leader.raft.read(|state| meters.note(state, self.node(), answer.counters));
         meters.note_reserved(self.node(), answer.reserved);
         Ok(())

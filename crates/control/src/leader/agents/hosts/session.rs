@@ -43,6 +43,7 @@ use tokio::{
 use tonic::{Status, transport::Channel};
 
 use super::{
+    builds,
     changes::{ChangeQueue, members},
     files::{SentFiles, add_environment},
     first_agent::skips_test,
@@ -98,6 +99,9 @@ fn host_client(channel: Channel) -> AgentHostServiceClient<Channel> {
 
 /// Returns when the leader has to exchange orders and reports on HOMEs with a host.
 async fn homes_turn(leader: &Leader, node: NodeId, ticks: &mut Interval, called: &Notify) {
+    if let Some(earliest) = leader.copies.earliest_call(node) {
+        sleep_until(earliest).await;
+    }
     let is_needless = |state: &State| {
         loads::is_vacant(leader, state, node)
             && state.purges().is_empty()
@@ -137,6 +141,7 @@ impl Session {
                 ended = self.exchange(channel.clone()) => ended,
                 never = models::run(&leader, channel.clone(), addressee, &changes) => never,
                 never = loads::run(&leader, node, channel.clone()) => never,
+                never = builds::run(&leader, host_client(channel.clone()), addressee) => never,
             };
             if let Err(status) = ended {
                 tracing::debug!(node.id = self.node.0, %status, "session with a host ended");
@@ -373,7 +378,9 @@ impl Session {
             .route_of(&agent.spec)
             .and_then(|it| super::changes::provider(fleet, it, model));
         let may_delegate = state.may_delegate(&fleet.name);
+        let build = builds::name(secret, state, agent, &agent.spec);
         Some(Assignment {
+            build: build.inspect(|_| self.leader.copies.builds.note_use()).unwrap_or_default(),
             secrets,
             purged_below_uid,
             skips_test,
@@ -536,6 +543,9 @@ impl Session {
             .leader
             .raft
             .read(|state| observations.iter().filter_map(|o| current(state, o)).collect());
+        if current.iter().any(|it| it.1.message == fleet_proto::convert::build::AWAITED) {
+            self.leader.copies.builds.calls(self.node).notify_one();
+        }
         heard.iter_mut().for_each(|heard| heard.extend(current.iter().map(|it| it.0.clone())));
         self.leader.observed.store(self.node, current, |id| !sent.contains(id));
         self.leader.driver.wake(&[Topic::Reports]);

@@ -22,6 +22,8 @@ const ROUND_MAX: Duration = Duration::from_secs(3);
 const FIRST_COPY_MAX: Duration = Duration::from_secs(15);
 /// Number of bytes for which a round gets a further second.
 const BYTES_PER_SECOND: u64 = 32 << 20;
+/// The same for paths. A needless further copy would double the memory of the HOME's index.
+const ENTRIES_PER_SECOND: u64 = 10_000;
 
 impl Reported {
     /// Returns the value of `last_round` for the next report of the host.
@@ -62,14 +64,16 @@ impl Inner {
     pub(super) fn hangs(&self, agent: &Agent, keeper: NodeId, watched: Duration) -> bool {
         let Some(held) = self.held(agent) else { return false };
         agent.placement.iter().map(|it| it.node).chain([keeper]).for_each(|node| self.call(node));
-        let bytes: u64 = self.of_name(&agent.id).map(|it| it.report.bytes).max().unwrap_or(0);
+        let seconds = self
+            .reports_on(&agent.id)
+            .map(|(_, it, _)| it.bytes / BYTES_PER_SECOND + it.entries / ENTRIES_PER_SECOND);
         let (round_max, watched_min) = match is_listed(agent, keeper) {
             true => (ROUND_MAX, LOOK),
             // Each further keeper gets longer, so that one of them finishes however slow all are.
             false => (FIRST_COPY_MAX, held / 2),
         };
         let last_round: Option<Instant> = self.hosts.get(&keeper).and_then(|it| it.last_round);
-        held >= round_max + Duration::from_secs(bytes / BYTES_PER_SECOND)
+        held >= round_max + Duration::from_secs(seconds.max().unwrap_or(0))
             && watched >= watched_min
             && last_round.is_none_or(|began| began.elapsed() >= ROUND_MAX)
     }
@@ -82,5 +86,32 @@ impl Copies {
         let agents: BTreeMap<&AgentId, &Agent> = inner.maybe_held(state);
         let held = agents.into_values().filter_map(|agent| Some((agent, inner.held(agent)?)));
         held.filter(|(_, held)| *held >= least).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_core::{Evidence, Placement};
+    use fleet_proto::convert::host::agent_key;
+    use fleet_types::{PortBlock, Timestamp};
+
+    use super::*;
+    use crate::test_records::{NODE, agent};
+
+    #[test]
+    fn a_keeper_gets_time_for_many_files() {
+        let block: PortBlock = PortBlock { base: 10_240, size: 1 };
+        let placement = Placement::new(NODE, block, Evidence::First, Timestamp(1));
+        let agent = Agent { placement: Some(placement), ..agent(0) };
+        let report = HomeReport { agent: Some(agent_key(&agent.id)), ..HomeReport::default() };
+        let hangs = |entries: u64, held_ms: u64| {
+            let copies: Copies = Copies::default();
+            copies.report(NODE, vec![HomeReport { held_ms, ..report.clone() }]);
+            copies.report(NodeId(2), vec![HomeReport { is_copy: true, entries, ..report.clone() }]);
+            copies.inner().hangs(&agent, NodeId(2), Duration::MAX)
+        };
+        assert!(hangs(10, 20_000));
+        assert!(!hangs(200_000, 20_000));
+        assert!(hangs(200_000, 40_000));
     }
 }

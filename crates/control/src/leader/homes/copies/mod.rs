@@ -46,7 +46,10 @@ use fleet_core::{
 };
 use fleet_home::SourceError;
 use fleet_proto::{
-    convert::host::{agent_key, parse_agent},
+    convert::{
+        api::count,
+        host::{agent_key, parse_agent},
+    },
     host::{AgentKey, HomeReport, Keepers, KeptCopy},
 };
 use fleet_runtime::{Timers, clock};
@@ -80,12 +83,18 @@ const LOOK: Duration = Duration::from_secs(1);
 const LOOK_PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Pause between two calls to a host that makes a copy for a planned move.
 const WISH_PAUSE: Duration = Duration::from_millis(200);
+/// Factor by which the pause of a large cluster shrinks while moves wait.
+const MOVES_HASTE: u32 = 5;
 /// Time for which a copy for a planned move is kept after the last request for it.
 const WISH_MAX: Duration = Duration::from_secs(60);
 /// Longest time to wait for the first report of a host.
 const REPORT_MAX: Duration = Duration::from_secs(2);
 /// Longest time to wait for new reports in [`Copies::refresh`].
 const REFRESH_MAX: Duration = Duration::from_millis(300);
+/// Shortest pause between two calls to a host for each name in its report, because each report has
+/// all names, and each step of each move asks for one. The limit leaves time for a refresh.
+const CALL_PAUSE_PER_NAME: Duration = Duration::from_micros(50);
+const CALL_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Age from which on a copy counts as a problem.
 const BEHIND_MS: u64 = 30_000;
 /// Time for which a new leader names no missing copy, because a host has not reported yet.
@@ -114,6 +123,8 @@ pub struct Lagging {
     pub uncopyable: BTreeMap<AgentId, String>,
     /// Agents whose answers wait long for the reading of their HOMEs, with the reasons.
     pub slow: BTreeMap<AgentId, String>,
+    /// Agents whose builds have failed on their keepers, with the reasons.
+    pub unbuilt: BTreeMap<AgentId, String>,
 }
 
 /// The last report of a host.
@@ -189,6 +200,8 @@ pub struct Copies {
     rounds_needed: Notify,
     /// Keeps a list from overtaking the decision that its HOME is behind.
     pub(super) order_of_lists: RwLock<()>,
+    /// The results of builds, which go where the HOMEs go.
+    pub builds: super::builds::Builds,
 }
 
 impl Default for Copies {
@@ -201,6 +214,7 @@ impl Default for Copies {
             look_needed: Notify::new(),
             rounds_needed: Notify::new(),
             order_of_lists: RwLock::default(),
+            builds: super::builds::Builds::default(),
         }
     }
 }
@@ -220,12 +234,20 @@ impl Inner {
 
     /// Like [`Inner::of`], with the files of earlier agents of the same name.
     fn of_name<'a>(&'a self, agent: &'a AgentId) -> impl Iterator<Item = Found> + 'a {
+        let reports = self.reports_on(agent);
+        reports.map(|(node, report, age_ms)| Found { node, report: report.clone(), age_ms })
+    }
+
+    /// Like [`Inner::of_name`] without a clone, for work that visits all names after each report.
+    fn reports_on<'a>(
+        &'a self,
+        agent: &'a AgentId,
+    ) -> impl Iterator<Item = (NodeId, &'a HomeReport, u64)> + 'a {
         self.with_files.of(agent).iter().flat_map(move |node| {
             let reported = &self.hosts[node];
             reported.homes.get(agent).into_iter().flatten().map(move |report| {
                 let passed = u64::try_from(reported.at.elapsed().as_millis()).unwrap_or(u64::MAX);
-                let age_ms = report.age_ms.saturating_add(passed);
-                Found { node: *node, report: report.clone(), age_ms }
+                (*node, report, report.age_ms.saturating_add(passed))
             })
         })
     }
@@ -238,6 +260,7 @@ impl Copies {
 
     /// Forgets everything, because another node led before.
     pub(crate) fn clear(&self, state: &State, timers: &Timers) {
+        self.builds.clear();
         let setbacks = setbacks::Setbacks::stored(state);
         *self.inner() = Inner { timers: *timers, setbacks, ..Inner::default() };
     }
@@ -257,6 +280,17 @@ impl Copies {
         self.inner().calls.entry(node).or_default().clone()
     }
 
+    /// Returns the time before which a host with many files gets no further call; none if the time
+    /// has passed.
+    pub(in crate::leader) fn earliest_call(&self, node: NodeId) -> Option<Instant> {
+        let inner = self.inner();
+        let host: &Reported = inner.hosts.get(&node)?;
+        let pause: Duration = CALL_PAUSE_PER_NAME * count(host.homes.len());
+        // A timer would round a shorter pause up.
+        let earliest: Instant = host.at + pause.min(CALL_PAUSE_MAX);
+        (earliest >= Instant::now() + Duration::from_millis(1)).then_some(earliest)
+    }
+
     /// Returns the copies that a node is to keep.
     pub(in crate::leader) fn orders(&self, state: &State, node: NodeId) -> Vec<KeptCopy> {
         let inner = self.inner();
@@ -264,6 +298,12 @@ impl Copies {
         // An order may be older than a purge, and would bring the erased files back.
         let wanted = orders.filter(|(agent, order)| !state.is_purged(agent, order.uid));
         wanted.map(|(_, order)| KeptCopy::clone(order)).collect()
+    }
+
+    /// Returns the agents whose copies a node is to keep.
+    pub(in crate::leader) fn kept_on<'a>(&self, state: &'a State, node: NodeId) -> Vec<&'a Agent> {
+        let inner = self.inner();
+        inner.orders.get(&node).into_iter().flatten().filter_map(|it| state.agent(it.0)).collect()
     }
 
     /// Returns the nodes that are to keep a copy of an agent's HOME; none if no node could keep
@@ -425,21 +465,18 @@ impl Copies {
         let inner = self.inner();
         let is_superseded = |id: &&AgentId| {
             let Some(agent) = state.agent(id) else { return false };
-            let found = inner.of(id, agent.uid);
-            let is_newer = |found: &&Found| {
-                let is_current = found.report.generation == agent.generation.0;
-                found.node != node && is_up(state, found.node) && is_current
-            };
             let has = |is_copy: bool| {
-                let mut newer = found.iter().filter(is_newer);
-                newer.any(|it| {
-                    it.report.is_copy == is_copy
-                        && it.age_ms <= BEHIND_MS
-                        && !it.report.is_damaged
-                        && (it.report.is_checked || !is_copy)
+                inner.reports_on(id).any(|(other, report, age_ms)| {
+                    (report.uid, report.generation) == (agent.uid, agent.generation.0)
+                        && other != node
+                        && is_up(state, other)
+                        && report.is_copy == is_copy
+                        && age_ms <= BEHIND_MS
+                        && !report.is_damaged
+                        && (report.is_checked || !is_copy)
                 })
             };
-            has(false) && has(true) && agent.writes().loss.is_none() && !is_listed(agent, node)
+            agent.writes().loss.is_none() && !is_listed(agent, node) && has(false) && has(true)
         };
         let homes = inner.hosts.get(&node).into_iter().flat_map(|host| &host.homes);
 
@@ -465,7 +502,7 @@ impl Copies {
     pub fn lagging(&self, state: &State) -> Lagging {
         let mut newest: BTreeMap<&AgentId, (u64, u64)> = BTreeMap::new();
         let mut busy: BTreeMap<&AgentId, &str> = BTreeMap::new();
-        let mut lagging = Lagging::default();
+        let mut lagging = Lagging { unbuilt: self.builds.unkept(state), ..Lagging::default() };
         let inner = self.inner();
         for reported in inner.hosts.values() {
             let passed = u64::try_from(reported.at.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -552,16 +589,18 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
         if has_wishes {
             copies.rounds_needed.notify_one();
         }
+        // Each pass visits all agents, so even moves must leave a large cluster time for others.
+        let soon: Duration = WISH_PAUSE.max(duty.pause() / MOVES_HASTE);
         let next = match raft.read(|state| copies.inner().ask_for_arrivals(state)) {
-            _ if has_wishes => Next::Deadline(WISH_PAUSE),
-            Arrivals::Imminent => Next::Deadline(WISH_PAUSE),
+            _ if has_wishes => Next::Deadline(soon),
+            Arrivals::Imminent => Next::Deadline(soon),
             Arrivals::Late => Next::Poll(LOOK),
             Arrivals::None => Next::poll_if(!is_settled, LOOK),
         };
         let pause = duty.pause().max(LOOK);
         let signal = async {
             tokio::select! {
-                () = sleep(WISH_PAUSE).then(|()| copies.keeper_needed.notified()) => {}
+                () = sleep(soon).then(|()| copies.keeper_needed.notified()) => {}
                 () = sleep(pause).then(|()| copies.look_needed.notified()) => {}
             }
         };

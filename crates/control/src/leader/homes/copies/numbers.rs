@@ -13,7 +13,7 @@ use fleet_proto::{
     host::{AbandonedHome, HomeReport},
 };
 use fleet_runtime::clock;
-use fleet_types::{AgentId, Epoch, Gap, Generation, NodeId, Owner, Timestamp};
+use fleet_types::{AgentId, Epoch, Gap, Generation, NodeId, Owner, StateNumber, Timestamp};
 
 use super::{Copies, Found, Inner};
 
@@ -23,6 +23,18 @@ impl Inner {
         let homes = self.of(&agent.id, agent.uid).into_iter().filter(|it| !it.report.is_copy);
         let gaps = |report: &HomeReport| report.gaps.iter().map(parse_gap).collect();
         homes.map(|it| ((it.node, it.report.generation), gaps(&it.report))).collect()
+    }
+
+    /// Returns whether any state of a name lies in any gap. Only then can its HOME be behind.
+    fn has_state_in_gap(&self, id: &AgentId) -> bool {
+        let reports: Vec<&HomeReport> = self.reports_on(id).map(|(_, report, _)| report).collect();
+        let number = |it: &&HomeReport| StateNumber {
+            generation: it.generation,
+            epoch: it.epoch,
+            round: it.round,
+        };
+        let mut gaps = reports.iter().flat_map(|it| &it.gaps).map(parse_gap);
+        gaps.any(|gap| reports.iter().map(number).any(|state| gap.contains(state)))
     }
 
     /// Returns the states of a name as the scheduler sees them.
@@ -85,7 +97,8 @@ impl Copies {
             Some(((own.id, own.epoch), setback))
         };
         let names = inner.hosts.get(&node).into_iter().flat_map(|host| host.homes.keys());
-        names.filter_map(|id| find(state.agent(id)?)).collect()
+        let suspects = names.filter(|id| inner.has_state_in_gap(id));
+        suspects.filter_map(|id| find(state.agent(id)?)).collect()
     }
 
     /// Returns the HOMEs on `node` that a failover has left behind, for the host to examine.
@@ -98,7 +111,7 @@ impl Copies {
         let abandoned = |(id, reports): (&AgentId, &Vec<HomeReport>)| {
             let home: &HomeReport = reports.iter().find(|it| !it.is_copy)?;
             // Most HOMEs are the only ones of their agents, which spares the look at the state.
-            inner.of_name(id).find(|it| it.node != node && !it.report.is_copy)?;
+            inner.reports_on(id).find(|(other, report, _)| *other != node && !report.is_copy)?;
             let is_elsewhere =
                 |it: &&Agent| it.placement.as_ref().is_some_and(|it| it.node != node);
             let agent: &Agent =

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fleet_core::{
     Agent, HomeMode,
-    scheduler::{interruption::CatchUp, shutdown::Detour},
+    scheduler::{change::Unbuilt, interruption::CatchUp, shutdown::Detour},
 };
 use fleet_home::SourceError;
 use fleet_types::{AgentId, Generation, NodeId};
@@ -106,10 +106,11 @@ impl Inner {
 impl Copies {
     /// Asks a node to keep its copy of an agent's HOME current, and gives it a setback if it is
     /// late. Returns whether the agent can move there now, because the copy is current, or gets no
-    /// better while the agent runs.
+    /// better while the agent runs. The node must also have the result of the agent's build.
     pub(crate) fn ask_for_copy(&self, agent: &Agent, to: NodeId) -> bool {
+        let unbuilt: Option<Unbuilt> = self.builds.request_for_move(agent, to);
         if agent.spec.wants.home.mode() == HomeMode::Local {
-            return true;
+            return unbuilt.is_none();
         }
         let inner: &mut Inner = &mut self.inner();
         let found: Vec<Found> = inner.of(&agent.id, agent.uid);
@@ -124,9 +125,12 @@ impl Copies {
         let is_met: bool = found.iter().any(|found| found.node == to && wish.is_met_by(found));
         let fails = found.iter().any(|it| it.node == to && !it.report.problem.is_empty());
         let patience = if fails { FAILING_MAX } else { inner.time_for_copy(&agent.id) };
-        if !is_met && !wish.is_met && wish.first.elapsed() >= patience {
+        // A build that still runs has a timeout of its own.
+        let is_late: bool = !is_met && !wish.is_met && wish.first.elapsed() >= patience;
+        if is_late || matches!(unbuilt, Some(Unbuilt::Failed(_))) {
             inner.setbacks.add(&agent.id, to);
         }
+        let is_met: bool = is_met && unbuilt.is_none();
         let pause: Duration = wish.last.elapsed();
         inner.wishes.insert(key, Wish { last: Instant::now(), pause, is_met, ..wish });
         is_met

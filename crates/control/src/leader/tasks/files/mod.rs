@@ -32,9 +32,12 @@ use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Response, Status, transport::Channel};
 
-use crate::leader::{
-    Copies, Leader,
-    driver::{Duty, Next, Rhythm},
+use crate::{
+    auth::secrets::result_key,
+    leader::{
+        Copies, Leader,
+        driver::{Duty, Next, Rhythm},
+    },
 };
 
 /// Longest time for a call to a node.
@@ -141,17 +144,24 @@ pub struct Transfer {
     raft: Node,
     identity: Identity,
     copies: Arc<Copies>,
+    /// The cluster's first key, from which the keys of results follow.
+    key: [u8; 32],
     channels: Mutex<BTreeMap<NodeId, Channel>>,
 }
 
 impl Transfer {
     /// Returns a transfer without connections.
-    pub fn new(raft: Node, identity: Identity, copies: Arc<Copies>) -> Self {
-        Self { raft, identity, copies, channels: Mutex::default() }
+    pub fn new(raft: Node, identity: Identity, copies: Arc<Copies>, key: [u8; 32]) -> Self {
+        Self { raft, identity, copies, key, channels: Mutex::default() }
     }
 
     fn of(leader: &Leader) -> Self {
-        Self::new(leader.raft.clone(), leader.identity.clone(), leader.copies.clone())
+        Self::new(
+            leader.raft.clone(),
+            leader.identity.clone(),
+            leader.copies.clone(),
+            leader.agent_token_key,
+        )
     }
 
     fn unreachable(&self, node: NodeId, why: &str) -> Status {
@@ -223,11 +233,14 @@ impl Transfer {
         let mut calls: FuturesUnordered<_> = FuturesUnordered::new();
         let mut unanswered: Option<Status> = None;
         let mut is_altered: bool = false;
+        let mut request: ReadArchiveRequest =
+            ReadArchiveRequest { file: file.map(str::to_owned), offset, ..source.request.clone() };
+        if let Some(archive) = request.archive.as_ref().filter(|_| source.home.is_some()) {
+            request.result_key = result_key(&self.key, request.task, archive.key);
+        }
         loop {
             if let Some(node) = nodes.pop() {
-                let file: Option<String> = file.map(str::to_owned);
-                let request: ReadArchiveRequest =
-                    ReadArchiveRequest { file, offset, ..source.request.clone() };
+                let request: ReadArchiveRequest = request.clone();
                 calls.push(self.call(node, |mut it| async move { it.read_archive(request).await }));
             }
             tokio::select! {
