@@ -110,6 +110,14 @@ impl Browser {
         self.call("Page.navigate", &json!({"url": url}));
     }
 
+    /// Reloads the page, and waits until the old page is gone, so that its texts satisfy no later wait.
+    pub fn reload(&mut self) {
+        self.glance("window.isOldPage = true; location.reload()");
+        until(self.patience, "the new page", || {
+            (self.glance("'isOldPage' in window") == false).then_some(())
+        });
+    }
+
     /// Sets the size of the window, and the scheme of colours.
     pub fn look(&mut self, width: u32, height: u32, scheme: &str) {
         let size =
@@ -145,7 +153,7 @@ impl Browser {
     /// Returns true if the page shows a text now.
     pub fn shows(&mut self, text: &str) -> bool {
         let shown = self.glance("document.body.innerText");
-        assert_eq!(self.errors, Vec::<String>::new());
+        assert!(self.errors.is_empty(), "the page has errors: {:?}", self.errors);
         shown.as_str().is_some_and(|it| it.contains(text))
     }
 

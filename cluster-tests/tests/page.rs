@@ -129,7 +129,7 @@ fn assert_markdown_is_safe_and_survives_a_reload(browser: &mut Browser) {
     );
     let shown = "Bold [a](javascript:alert(1)) [b](/logout) menu (menu.test)";
     browser.wait_for(shown);
-    browser.value("document.body.replaceChildren(); location.reload()");
+    browser.reload();
     browser.wait_for(shown);
     let tags =
         "[...document.querySelectorAll('.markdown :not(p)')].map((it) => it.href ?? it.localName)";

@@ -280,7 +280,8 @@ fn outlast_a_stop(cafe: &Cafe, phone: &mut Browser) {
     phone.value(&format!("{other_field}.value = 'Q6'; {other_field}.form.requestSubmit()"));
     ask(phone, "Q4", "This chat is closed");
     phone.fill("Write a message", "A draft");
-    phone.value("other.close(); document.body.replaceChildren(); location.reload()");
+    phone.value("other.close()");
+    phone.reload();
     phone.wait_for("This chat is closed");
     phone.inspect("chat-closed");
     cafe.world.cluster.ok(&["agent", "start", BOT, "--timeout", "3m"]);

@@ -76,7 +76,7 @@ fn create_the_first_fleet(story: &mut Story) {
     story.phone.fill("provider", "first-key-of-the-test");
     story.tap(&["Store provider"]);
     story.phone.wait_for("Stored.");
-    story.phone.value("document.body.replaceChildren(); location.reload()");
+    story.phone.reload();
     story.phone.wait_for("A new value replaces it");
     let version: String = (2 + insist_on_a_refused_key(story)).to_string();
     story.phone.fill("provider", "second-key-of-the-test");

@@ -135,7 +135,7 @@ pub fn outlast_faults_of_the_model(cafe: &Cafe, phone: &mut Browser) {
     assert!(!status.contains("gets no answer") && !status.contains("route main"), "{status}");
 
     cafe.get("vectors?state=up");
-    phone.value("location.reload()");
+    phone.reload();
     phone.click("Continue");
     until(60, "all vectors", || cafe.search("rain").err.is_empty().then_some(()));
     phone.fill("Try a question", "Is there something against rain?");
