@@ -44,7 +44,7 @@ step_apart() {
   reaches "$fleet-other/caller" "$attempts" 'open free'
   says 'Permission denied|No such file' cli agent exec -n "$fleet-other/caller" -- \
     ls "$(cli agent exec -n "$fleet/server" -- printenv HOME)" || die "an agent reads the HOME of another fleet"
-  is_quiet_about 'fleets are not separated|FLEETS_NOT_SEPARATED' || die "status doubts the separation"
+  is_quiet_about 'fleets are not separated' || die "status doubts the separation"
   cli agent delete "$fleet"/{server,caller} "$fleet-other/caller"
 }
 

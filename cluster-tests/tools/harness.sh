@@ -40,7 +40,7 @@ install_tools_of_gate() {
   install_runtimes_of_tests "${command_line_runtimes[@]}"
   install_backup_servers
   cluster-tests/tools/install-chat-servers
-  for tool in whisper granite; do cluster-tests/tools/install-model-tool $tool; done
+  for tool in whisper granite playwright; do cluster-tests/tools/install-model-tool $tool; done
   need prometheus prometheus --no-install-recommends
   need wireguard-tools wg-quick --no-install-recommends
   need wireguard-go wireguard-go --no-install-recommends
