@@ -114,36 +114,35 @@ fn diary(cluster: &Cluster, agent: &str, generation: u64) -> String {
     })
 }
 
-/// Creates an agent that keeps a diary, and waits until another node has a copy. Returns both
-/// nodes.
-fn with_diary(cluster: &Cluster, options: &[&str]) -> (u32, u32) {
+/// Creates an agent that keeps a diary, and waits until another node has a copy. Returns the
+/// agent's node.
+fn with_diary(cluster: &Cluster, options: &[&str]) -> u32 {
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);
     let create = ["agent", "create", "f/a", "--runtime", "exec"];
     cluster.ok(&[&create[..], options, &["--", "sh", "-c", DIARY]].concat());
     assert_eq!(diary(cluster, "f/a", 1), "1");
-    let keeper = until(30, "a copy of the diary", || {
+    until(30, "a copy of the diary", || {
         let copy = cluster.agent("f/a")["homeCopies"][0].clone();
-        let has_diary = copy["bytes"].as_str().is_some_and(|bytes| bytes != "0");
-        has_diary.then(|| copy["nodeDisplayName"].as_str()?.strip_prefix('n')?.parse().ok())?
+        copy["bytes"].as_str().is_some_and(|bytes| bytes != "0").then_some(())
     });
-    (host_of(&cluster.agent("f/a")), keeper)
+    host_of(&cluster.agent("f/a"))
 }
 
 #[test]
 fn slow_an_agent_waits_rather_than_forget_what_it_did() {
     let mut cluster = Cluster::formed(3, "fast");
-    let (node, keeper) = with_diary(&cluster, &["--home-copy-age", "2s"]);
-    // The leader would otherwise make the third node the keeper.
-    cluster.ok(&["node", "drain", &format!("n{}", 6 - node - keeper)]);
-    // The copy stays behind, because its node no longer reaches the agent's node.
-    cluster.part(node, keeper);
+    // This age outlasts the lease, so that a current copy would let the agent continue.
+    let node = with_diary(&cluster, &["--home-copy-age", "15s"]);
+    // The leader replaces a keeper that fails, but no keeper can copy a file of over 1 TiB.
+    let large = cluster.folder(node, "fleets").join("f/a/large");
+    fs::File::create(&large).unwrap().set_len(2 << 40).unwrap();
     until(60, "an old copy", || {
         let age = cluster.agent("f/a")["homeCopies"][0]["ageMs"].as_str()?.parse::<u64>().ok()?;
         (age > 20_000).then_some(())
     });
     cluster.power_off(node);
-    cluster.unpart(node, keeper);
+    fs::remove_file(large).unwrap();
     let waits = until(30, "the reason for the wait", || {
         let agent = cluster.agent("f/a");
         let message = agent["stateMessage"].as_str()?.to_owned();
@@ -162,7 +161,7 @@ fn slow_an_agent_waits_rather_than_forget_what_it_did() {
 fn a_home_that_went_on_elsewhere_is_set_aside_and_comes_back_on_request() {
     let cluster = Cluster::formed(2, CALM);
     cluster.ok(&["failover", "always"]);
-    let (node, _) = with_diary(&cluster, &[]);
+    let node = with_diary(&cluster, &[]);
     cluster.ok(&["node", "cordon", &format!("n{node}")]);
     cluster.ok(&["agent", "stop", "f/a"]);
     cluster.ok(&["node", "drain", &format!("n{node}")]);
