@@ -182,6 +182,36 @@ fn a_node_that_is_cut_off_acknowledges_nothing() {
 }
 
 #[test]
+fn a_sticky_agent_without_a_leader_acknowledges_only_with_a_note_on_disk() {
+    let cluster = with_keeper("default", "voter");
+    cluster.wait_active(2);
+    let shared = cluster.shared();
+    let script = format!(
+        "cd {}; until [ -e go ]; do sleep 0.1; done; \
+         while echo >>~/memory; do echo \"$({SYNC})\" >>answers; sleep 0.1; done",
+        shared.display()
+    );
+    let create = ["agent", "create", "f/a", "--runtime", "exec", "--allow-overcommit"];
+    cluster.ok(&[&create[..], &["--class", "sticky", "--", "sh", "-c", &script]].concat());
+    assert_eq!(cluster.wait_ready("f/a", 1, 30), 1);
+    let said = cluster.ok(&["agent", "exec", "f/a", "--", "sh", "-c", SYNC]);
+    assert_eq!(said.trim(), r#"{"copied":true}"#);
+    let note = cluster.folder(1, "data").join("untold-answers");
+    // No file can take the place of a folder.
+    fs::create_dir(note.with_extension("new")).unwrap();
+    cluster.cut(1);
+    fs::write(shared.join("go"), "").unwrap();
+    let answers_with =
+        |text: &str| fs::read_to_string(shared.join("answers")).ok().filter(|it| it.contains(text));
+    let refused = until(60, "an answer", || answers_with("\n"));
+    assert!(!refused.contains(r#""copied":"#), "{refused}");
+
+    fs::remove_dir(note.with_extension("new")).unwrap();
+    until(60, "an acknowledgement", || answers_with(r#"{"copied":false}"#));
+    assert_eq!(fs::read_to_string(note).unwrap(), "f/a 1\n");
+}
+
+#[test]
 fn the_loss_of_a_node_after_an_exception_is_named() {
     let mut cluster = with_keeper("default", "worker");
     cluster.point_at(&[1]);

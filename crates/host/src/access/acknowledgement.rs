@@ -90,11 +90,12 @@ impl CopyBarrier {
             tracing::warn!(agent = %run.0, %error, "an answer is refused: its HOME is not on disk");
             return Outcome::Lost;
         }
+        // Without the note, the next daemon would leave a keeper listed that lacks this write.
+        if homes.demands.is_untold(run) && !homes.clone().store_untold().await {
+            return Outcome::Lost;
+        }
         if outcome != Outcome::Lost {
             homes.note_acknowledgement(run).await;
-        }
-        if homes.demands.is_untold(run) {
-            homes.clone().store_untold().await;
         }
         outcome
     }

@@ -56,7 +56,7 @@ pub enum Outcome {
     Copied,
     /// No keeper has the files, but the acknowledgement may leave.
     Uncopied,
-    /// The node has lost the agent or cannot sync its disk, so the acknowledgement must not leave.
+    /// The node has lost the agent or its disk fails, so the acknowledgement must not leave.
     Lost,
 }
 

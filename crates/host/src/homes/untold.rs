@@ -18,7 +18,8 @@ use crate::homes::{demands::Run, table::NodeHomes};
 /// A file with one line for each such agent: its name and its generation.
 pub(super) struct UntoldFile {
     path: PathBuf,
-    stored: Mutex<BTreeSet<Run>>,
+    /// The content on disk; none after a failed write, which may have replaced the file.
+    stored: Mutex<Option<BTreeSet<Run>>>,
 }
 
 fn parse(line: &str) -> Option<Run> {
@@ -31,7 +32,7 @@ impl UntoldFile {
     pub(super) fn open(path: PathBuf) -> (Self, BTreeSet<Run>) {
         let text: String = fs::read_to_string(&path).unwrap_or_default();
         let runs: BTreeSet<Run> = text.lines().filter_map(parse).collect();
-        (Self { path, stored: Mutex::new(runs.clone()) }, runs)
+        (Self { path, stored: Mutex::new(Some(runs.clone())) }, runs)
     }
 
     fn write(&self, runs: &BTreeSet<Run>) -> io::Result<()> {
@@ -45,23 +46,26 @@ impl UntoldFile {
 }
 
 impl NodeHomes {
-    /// Returns when the disk has the present set of such agents.
-    pub(crate) async fn store_untold(self: Arc<Self>) {
+    /// Writes the present set of such agents, and returns whether the disk has that set.
+    pub(crate) async fn store_untold(self: Arc<Self>) -> bool {
         let runs: BTreeSet<Run> = self.demands.untold();
-        if self.untold.stored.try_lock().is_ok_and(|stored| *stored == runs) {
-            return;
+        if self.untold.stored.try_lock().is_ok_and(|stored| stored.as_ref() == Some(&runs)) {
+            return true;
         }
         let writing = tokio::task::spawn_blocking(move || {
             let mut stored = self.untold.stored.blocking_lock();
             let runs: BTreeSet<Run> = self.demands.untold();
-            if *stored != runs {
+            if stored.as_ref() != Some(&runs) {
+                *stored = None;
                 self.untold.write(&runs)?;
-                *stored = runs;
+                *stored = Some(runs);
             }
             io::Result::Ok(())
         });
-        if let Ok(Err(error)) = writing.await {
-            tracing::warn!(%error, "acknowledgements without a copy are not noted on disk");
+        let written: io::Result<()> = writing.await.unwrap_or_else(|error| Err(error.into()));
+        if let Err(error) = &written {
+            tracing::warn!(%error, "answers without a copy are refused: their note is not on disk");
         }
+        written.is_ok()
     }
 }
