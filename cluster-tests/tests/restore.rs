@@ -1,13 +1,14 @@
 //! A restore destroys nothing, says what is true, and gets past a damaged HOME.
 
-use std::{fs, path::Path, time::Instant};
+use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, time::Instant};
 
 use cluster_tests::{CALM, Cluster, Said, until};
 use serde_json::Value;
 
 use crate::{
     backup_checks::Disk,
-    backup_target::{KEEP_TWO, create, ids, memory, remember, restic},
+    backup_target::{KEEP_TWO, burn_and_restore, create, ids, memory, remember, restic},
+    stolen::back_up_to,
 };
 
 const PAY: [&str; 7] =
@@ -134,4 +135,29 @@ fn a_damaged_home_waits_alone_and_a_named_backup_is_neither_mixed_nor_removed() 
     assert!(cluster.ok(&["agent", "home", "list", "f/odd"]).contains("left-"));
     assert!(stated_loss(&cluster) >= lost);
     assert_no_grant_returns_unasked(&cluster, &kept, &revoked);
+}
+
+/// Runs restic, and then lists the files with the recovery code, which a power cut would leave.
+const SEARCHING_RESTIC: &str = r#"#!/bin/sh
+PATH=${PATH#*:}
+restic "$@"
+status=$?
+grep -rlsF -f "$0.code" /var/lib/fleets /var/lib/fleet-cluster >>"$0.found"
+exit $status
+"#;
+
+#[test]
+fn a_restore_downloads_the_recovery_code_to_no_disk() {
+    let mut cluster = Cluster::hosts(1).form(1, CALM);
+    cluster.ok(&["fleet", "create", "f"]);
+    create(&cluster, "f/a", &[]);
+    let (folder, code) = back_up_to(&cluster, "backups");
+    let program = cluster.shared().join("restic");
+    fs::write(&program, SEARCHING_RESTIC).unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    fs::write(program.with_extension("code"), &code).unwrap();
+    let path = format!("{}:{}", cluster.shared().display(), env::var("PATH").unwrap());
+    let typed = format!("{code}\nn1\ndone\n");
+    burn_and_restore(&mut cluster, &["--from", &folder], &[("PATH", path.as_str())], &typed);
+    assert_eq!(fs::read_to_string(program.with_extension("found")).unwrap(), "");
 }

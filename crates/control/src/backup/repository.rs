@@ -212,14 +212,22 @@ pub fn open_or_create(restic: &Restic) -> Result<String, ResticError> {
     }
 }
 
+/// Returns the path of a file in a snapshot of the state.
+fn in_snapshot(name: &str) -> String {
+    format!("/{DIRECTORY}/{name}")
+}
+
+/// Reads a file of a backup into memory.
+fn dump(restic: &Restic, backup: &Stored, name: &str) -> Result<Vec<u8>, ResticError> {
+    restic.run(Effort::Lookup, &["dump", "--no-lock", &backup.snapshot, &in_snapshot(name)])
+}
+
 /// Returns the catalog of a backup.
 ///
 /// # Errors
 /// When the catalog cannot be read.
 pub fn catalog(restic: &Restic, backup: &Stored) -> Result<Catalog, ResticError> {
-    let path = format!("/{DIRECTORY}/{CATALOG_FILE}");
-    let json = restic.run(Effort::Lookup, &["dump", "--no-lock", &backup.snapshot, &path])?;
-    Catalog::parse(&json).map_err(ResticError::Invalid)
+    Catalog::parse(&dump(restic, backup, CATALOG_FILE)?).map_err(ResticError::Invalid)
 }
 
 /// Returns the catalog that the next backup continues. `lineage` has the latest backup first.
@@ -285,8 +293,9 @@ pub(crate) fn complete(
     stored
 }
 
-/// Returns the state of a backup, the code that opens its keys, and its catalog. The files lie in
-/// the directory `scratch` meanwhile.
+/// Returns the state of a backup, the code that opens its keys, and its catalog. The state and
+/// the catalog lie in the directory `scratch` meanwhile. The code stays in memory, because a kill
+/// or a power cut leaves that directory behind.
 ///
 /// # Errors
 /// When the backup cannot be downloaded or read.
@@ -297,11 +306,11 @@ pub fn fetch_state(
 ) -> anyhow::Result<(Backup, RecoveryCode, Catalog)> {
     let fetch = || {
         fresh_directory(scratch)?;
-        restic.restore(&backup.snapshot, &[], scratch)?;
+        restic.restore(&backup.snapshot, &[STATE_FILE, CATALOG_FILE].map(in_snapshot), scratch)?;
         let path = |name| scratch.join(DIRECTORY).join(name);
         let catalog =
             Catalog::parse(&fs::read(path(CATALOG_FILE))?).map_err(ResticError::Invalid)?;
-        let code = fs::read_to_string(path(CODE_FILE))?.parse()?;
+        let code = String::from_utf8(dump(restic, backup, CODE_FILE)?)?.parse()?;
         Ok((Backup::read(&path(STATE_FILE))?, code, catalog))
     };
     let fetched = fetch();
