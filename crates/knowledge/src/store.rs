@@ -37,14 +37,10 @@ const TRIGGERS: &str = "
 /// Raise this after the mend of a reader, and name the files that it concerns in [`OUTDATED`].
 const READING_VERSION: u32 = 2;
 /// Selects the files that are out of the search, because an earlier release may have misread them.
-/// Release 0.6.0 has noted no reading, and 0.7.0 has warned of its doubts, except in PDFs, whose
-/// invisible text it has not looked for.
-pub(crate) const OUTDATED: &str = "
-    SELECT id FROM files LEFT JOIN readings USING (id) WHERE version IS NULL OR version = 1 AND (
-        warning LIKE '%white texts%' OR warning LIKE '%hidden rows and columns are read%'
-        OR warning LIKE '%side by side%' OR warning LIKE '%headings go on%'
-        OR warning LIKE '%Poppler has not read it%' OR file LIKE '%.pdf'
-        OR warning LIKE '%conditional formats%')";
+/// Release 0.6.0 has noted no reading. Release 0.7.0 could misread each format without a warning,
+/// and the store has no originals to read again.
+pub(crate) const OUTDATED: &str =
+    "SELECT id FROM files LEFT JOIN readings USING (id) WHERE coalesce(version, 0) < 2";
 const FILES_MAX: u32 = 500;
 const STORE_BYTES_MAX: u64 = 500 << 20;
 

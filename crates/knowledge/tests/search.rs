@@ -258,31 +258,26 @@ fn the_index_of_an_earlier_release_works_and_asks_for_its_files_again() {
 }
 
 #[test]
-fn a_file_leaves_the_search_if_the_last_release_has_doubted_it() {
-    for (warning, is_found) in [
-        ("hidden sheets are left out", true),
-        ("conditional formats do not apply, so check the cells that they change", false),
-        ("white texts that the bot reads, so delete any that are secret: 1", false),
-        ("numbers lack their formats, and hidden rows and columns are read", false),
-        ("a heading repeats: if tables stand side by side, stack them", false),
-        ("headings go on below an empty row: give a second table its own", false),
-        ("words and columns may be wrong, because Poppler has not read it: save it again", false),
-    ] {
+fn a_file_of_the_last_release_leaves_the_search_also_without_a_warning() {
+    for file in ["a.xlsx", "a.xls", "a.ods", "a.csv", "a.docx", "a.md", "a.txt", "a.pdf"] {
         let home = Home::with_index("vectors");
         let database = rusqlite::Connection::open(home.index()).unwrap();
-        database.execute("UPDATE files SET warning = ?", [warning]).unwrap();
-        assert_eq!(home.search("Saft").to_string().contains("Apfelsaft"), is_found, "{warning}");
+        database.execute("UPDATE files SET file = ? WHERE file = 'a.csv'", [file]).unwrap();
+        for reply in [home.search("Saft"), home.search_by(&embedder("m", [127, 0]), "rain")] {
+            let text: String = reply.to_string();
+            assert!(!text.contains("Product") && reply["outdated_files"] == 2, "{file}: {text}");
+        }
+        let export = home.ask(&json!({"op": "export_knowledge", "cursor": ""}));
+        assert!(export.to_string().contains("Apfelsaft"), "{file} has lost its passages");
     }
-    let home = Home::with_index("vectors");
-    let database = rusqlite::Connection::open(home.index()).unwrap();
-    database.execute("UPDATE files SET file = file || '.PDF'", []).unwrap();
-    assert!(!home.search("Saft").to_string().contains("Apfelsaft"));
 }
 
 /// Release 0.6.0 has replaced `laden.txt` in this index, as after a failover during an upgrade.
 #[test]
 fn an_index_with_vectors_works_also_after_a_change_by_the_earlier_release() {
     let home = Home::with_index("vectors");
+    // The same rows get their stored vectors back.
+    home.put("a.csv", "Product;Price\nApfelsaft;3\nUmbrella;12\n");
     let model = embedder("m", [127, 0]);
     assert!(texts(&home.search_by(&model, "rain")["passages"])[0].contains("Umbrella"));
     assert_eq!(texts(&home.lacking(&model).into()), ["Closed today."]);
