@@ -3,13 +3,20 @@
 //! `long/backups.rs` has the tests with servers, and with targets that fail.
 
 use std::{
-    env, fs, os::unix::fs::PermissionsExt, path::Path, process::Command, thread, time::Duration,
+    env, fs,
+    os::unix::fs::{PermissionsExt, symlink},
+    path::Path,
+    process::Command,
+    thread,
+    time::Duration,
 };
 
 use cluster_tests::{CALM, Cluster, Said, until};
 use fleet_proto::v1::{
     BackupTarget, SetBackupTargetRequest, backup_service_client::BackupServiceClient,
 };
+
+use crate::backup_checks::Disk;
 
 /// Timer with which copies are soon newer than the start of a backup.
 pub const QUICK_COPIES: &str = "home_copy_pause_ms = 500";
@@ -186,6 +193,30 @@ fn a_call_that_omits_the_retention_shortens_nothing() {
     let target = &cluster.json(&["backup", "status"])["status"]["target"];
     assert_eq!(target["retention"]["weekly"], 104);
     assert_eq!(target["intervalSeconds"], 6 * 3_600);
+}
+
+#[test]
+fn a_stored_target_on_the_own_disk_is_a_problem_until_it_is_allowed() {
+    let disk = Disk::new("32m");
+    let cluster = Cluster::hosts(1).form(1, CALM);
+    let (mounted, folder) = (disk.0.path().join("backups"), cluster.shared().join("backups"));
+    fs::create_dir(&mounted).unwrap();
+    symlink(&mounted, &folder).unwrap();
+    let location = folder.to_str().unwrap();
+    cluster.ok(&["backup", "to", location]);
+    let status = || cluster.cli(&["status"]).out;
+    assert!(!status().contains("BACKUP_FAILING"), "{}", status());
+
+    // This leaves the target as release 0.7.0 could set it: on the own disk, without the option.
+    fs::remove_file(&folder).unwrap();
+    assert!(Command::new("cp").arg("-a").args([&mounted, &folder]).status().unwrap().success());
+    cluster.ok(&["backup", "now"]);
+    let said: String = status();
+    assert!(said.contains("BACKUP_FAILING") && said.contains(OWN_DISK), "{said}");
+    assert_eq!(ids(&cluster).len(), 2, "the backups must stay, and go on");
+
+    cluster.ok(&["backup", "to", location, OWN_DISK]);
+    assert!(!status().contains("BACKUP_FAILING"), "{}", status());
 }
 
 #[test]

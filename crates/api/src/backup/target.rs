@@ -211,8 +211,12 @@ impl Api {
             .any(|key| RecoveryCode::of(key).reveal() == credentials.password);
         let password: String =
             if is_code && !names_password { credentials.password.clone() } else { String::new() };
-        let Sealed { salt, bytes: sealed } =
-            seal_credentials(&self.secrets.sealing, &target.location, &credentials);
+        let Sealed { salt, bytes: sealed } = seal_credentials(
+            &self.secrets.sealing,
+            &target.location,
+            &credentials,
+            request.allow_own_disk,
+        );
         let repository =
             Repository { location: target.location.clone(), credentials: Some(credentials) };
         let target = Some(BackupTarget { salt, sealed, ..target });

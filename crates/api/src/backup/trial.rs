@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fleet_control::{
-    backup::repository::{Restic, ResticError, open_or_create},
+    backup::repository::{ON_OWN_DISK, Restic, ResticError, open_or_create},
     leader::homes::backups::{NODES_AT_ONCE, UpNode},
 };
 use fleet_core::{Role, State};
@@ -25,9 +25,6 @@ const CREATED_BUCKET: &str = "the bucket did not exist, so the cluster has creat
 const KEEPS_VERSIONS: &str = "the bucket keeps old versions, so purged HOMEs stay there, and \
     deleting backups frees no room: give the bucket a lifecycle rule that expires noncurrent \
     versions";
-const ON_OWN_DISK: &str = "the folder lies on the node's own disk, so the backups would be lost \
-    together with the node: mount the folder, choose another location, or accept that with \
-    --allow-own-disk (`allow_own_disk`)";
 
 /// Returns the name of a voter with the result of its trial.
 async fn ask(

@@ -195,9 +195,31 @@ pub fn fingerprint(root: &[u8; 32], fleet: &FleetName, name: &SecretName, value:
     u64::from_be_bytes(*hash.first_chunk().expect("32 bytes"))
 }
 
-/// Encrypts the credentials for the backups at `location`. They open for no other location.
-pub fn seal_credentials(keys: &Keyring, location: &str, value: &BackupCredentials) -> Sealed {
-    Purpose::credentials(location).seal(keys, value.encode_to_vec())
+/// The operator's consent to a target, which is stored behind the target's `BackupCredentials`.
+///
+/// Each of the two messages skips the fields of the other, so release 0.7.0 opens the credentials.
+#[derive(prost::Message)]
+struct Consent {
+    #[prost(bool, tag = "1000")]
+    allows_own_disk: bool,
+}
+
+/// Encrypts the credentials for the backups at `location`, and whether that location may lie on a
+/// voter's own disk. They open for no other location.
+pub fn seal_credentials(
+    keys: &Keyring,
+    location: &str,
+    value: &BackupCredentials,
+    allows_own_disk: bool,
+) -> Sealed {
+    let consent: Vec<u8> = Consent { allows_own_disk }.encode_to_vec();
+    Purpose::credentials(location).seal(keys, [value.encode_to_vec(), consent].concat())
+}
+
+/// Returns whether the operator has accepted that the target lies on a voter's own disk.
+pub fn allows_own_disk(keys: &Keyring, target: &BackupTarget) -> bool {
+    let opened = Purpose::credentials(&target.location).open(keys, &target.salt, &target.sealed);
+    opened.is_some_and(|bytes| Consent::decode(&*bytes).is_ok_and(|it| it.allows_own_disk))
 }
 
 /// Returns a stand-in for credentials in a request, because the log holds a hash of each request.
@@ -339,8 +361,9 @@ mod tests {
     fn credentials_open_only_under_their_key_and_for_their_location() {
         let credentials = BackupCredentials { password: "hunter22".into(), ..Default::default() };
         let Sealed { salt, bytes: sealed } =
-            seal_credentials(&Keyring::new(ROOT), "/a", &credentials);
+            seal_credentials(&Keyring::new(ROOT), "/a", &credentials, true);
         let target = BackupTarget { location: "/a".into(), salt, sealed, ..Default::default() };
+        assert!(allows_own_disk(&Keyring::new(ROOT), &target));
         assert_eq!(
             open_repository(&Keyring::new(ROOT), &target).unwrap().credentials,
             Some(credentials)
@@ -356,6 +379,12 @@ mod tests {
     fn the_stored_form_of_credentials_with_a_ca_stays_what_it_is() {
         let credentials = BackupCredentials::decode(&b"\x0a\x03tea\x3a\x03pem"[..]).unwrap();
         assert_eq!([credentials.password, credentials.s3_ca], ["tea", "pem"]);
+    }
+
+    #[test]
+    fn the_stored_form_of_the_consent_stays_what_it_is() {
+        assert!(!Consent::decode(&b"\x0a\x03tea"[..]).unwrap().allows_own_disk);
+        assert!(Consent::decode(&b"\x0a\x03tea\xc0\x3e\x01"[..]).unwrap().allows_own_disk);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use fleet_client::{Context, Identity};
 use fleet_control::{
     auth::{
         pki::{self, Authority},
-        sealing::{Sealed, seal_credentials},
+        sealing::{Sealed, allows_own_disk, seal_credentials},
     },
     backup::{
         Backup,
@@ -209,6 +209,8 @@ impl Restore {
                 &self.secrets.sealing,
                 &location,
                 &credentials.unwrap_or_default(),
+                location == backups.target.location
+                    && allows_own_disk(&self.secrets.sealing, &backups.target),
             );
             let target: Option<BackupTarget> =
                 Some(BackupTarget { location, salt, sealed, ..backups.target.clone() });

@@ -1,26 +1,28 @@
 //! One attempt to make a backup.
 
-use std::{collections::BTreeSet, mem, slice};
+use std::{collections::BTreeSet, mem, slice, time::Duration};
 
 use fleet_core::model::{BackupRun, Backups};
 use fleet_proto::{
     convert::api::count,
-    host::{BackUpHomesRequest, Repository},
+    host::{BackUpHomesRequest, CheckRepositoryRequest, Repository},
 };
-use fleet_restic::{in_background, means_full, means_locked};
+use fleet_restic::{Location, in_background, means_full, means_locked};
 use fleet_runtime::clock;
 use fleet_types::{AgentId, ClusterId};
+use tokio::time::timeout;
 
 use super::{
+    UpNode,
     parts::{Part, store_homes},
     sources::Sources,
 };
 use crate::{
-    auth::sealing::open_repository,
+    auth::sealing::{allows_own_disk, open_repository},
     backup::{
         Subject,
         catalog::{Catalog, Entry},
-        repository::{self, Content, Listing, Restic, ResticError, Stored, short_id},
+        repository::{self, Content, Listing, ON_OWN_DISK, Restic, ResticError, Stored, short_id},
         upkeep::Upkeep,
     },
     data_dir::VoterSecrets,
@@ -32,6 +34,8 @@ const PASSES_MAX: usize = 6;
 /// Most HOMEs that a result names, and most characters about the left-out files of each.
 const NAMED_MAX: usize = 10;
 const LEFT_OUT_CHARS_MAX: usize = 400;
+/// Longest time to wait until a voter has checked the target's folder.
+const CHECK_MAX: Duration = Duration::from_secs(60);
 /// The way out if the retention makes too little room.
 const MAKE_ROOM: &str = "if the target lacks room, keep fewer backups with `fleet-cluster backup \
                          to`, or use `fleet-cluster backup delete`";
@@ -256,6 +260,25 @@ impl Attempt<'_> {
         )
     }
 
+    /// Names a voter on whose own disk the target lies, unless the operator has accepted that.
+    async fn own_disk_problem(&self) -> Option<String> {
+        let leader: &Leader = self.leader;
+        let is_folder: bool = matches!(self.repository.location.parse(), Ok(Location::Folder));
+        if !is_folder || allows_own_disk(&leader.secrets.sealing, &self.backups.target) {
+            return None;
+        }
+        // The leader's own view is not enough, because another voter may export the folder.
+        let voters: Vec<UpNode> = leader.raft.read(|state| UpNode::voters(&leader.identity, state));
+        for mut node in voters {
+            let request = CheckRepositoryRequest { repository: Some(self.repository.clone()) };
+            let answer = timeout(CHECK_MAX, node.client.check_repository(request)).await;
+            if matches!(answer, Ok(Ok(it)) if it.get_ref().is_on_own_disk) {
+                return Some(format!("on node {}, {ON_OWN_DISK}", node.name));
+            }
+        }
+        None
+    }
+
     /// Makes the backup, and fills in `run` as it proceeds. An error means no sound backup.
     async fn run(&mut self, run: &mut BackupRun) -> Result<(), String> {
         let leader: &Leader = self.leader;
@@ -346,6 +369,9 @@ pub(super) async fn run(
     if let Err(problem) = Box::pin(attempt.run(&mut run)).await {
         run.problem = problem;
         run.is_complete = false;
+    } else if run.problem.is_empty() {
+        // The backup stays complete, because quick retries would push older backups out.
+        run.problem = Box::pin(attempt.own_disk_problem()).await.unwrap_or_default();
     }
     let Upkeep { record, has_pruned, expected, .. } = attempt.upkeep;
     *inventory = Inventory { location: record.target.location, snapshots: expected };
