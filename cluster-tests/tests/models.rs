@@ -173,14 +173,10 @@ fn all_formats_pass_with_a_key_that_no_agent_can_read() {
 fn assert_a_refused_key_needs_a_wish(cluster: &Cluster) {
     // Without a running agent, the leader asks for the list of models.
     cluster.ok(&["agent", "stop", "f/a"]);
-    // On a busy machine a refusal can come too late, and the key is then stored.
-    let (key, refused) = (0..5)
-        .map(|attempt| format!("sk-mistyped-{attempt}"))
-        .map(|key| (key.clone(), cluster.cli_with(&["secret", "set", "f/provider"], &key)))
-        .find(|(_, said)| said.code != 0)
-        .expect("a refusal of a mistyped key");
+    let key: &str = "sk-mistyped";
+    let refused = cluster.cli_with(&["secret", "set", "f/provider"], key);
     assert!(refused.code == 5 && refused.err.contains("--allow-refused-key"), "{refused:?}");
-    let stored = cluster.cli_with(&["secret", "set", "f/provider", "--allow-refused-key"], &key);
+    let stored = cluster.cli_with(&["secret", "set", "f/provider", "--allow-refused-key"], key);
     assert!(stored.code == 0 && stored.out.contains("within seconds"), "{stored:?}");
 }
 

@@ -39,18 +39,12 @@ fn await_end(story: &mut Story, text: &str) {
     until(60, &format!("the end of {text:?}"), || (!story.phone.shows(text)).then_some(()));
 }
 
-/// Returns the number of values that the cluster has stored meanwhile.
-fn insist_on_a_refused_key(story: &mut Story) -> usize {
-    // On a busy machine a refusal can come too late, and the key is then stored.
-    let attempts: Option<usize> = (1..=5).find(|attempt| {
-        story.phone.fill("provider", &format!("mistyped-{attempt}"));
-        story.tap(&["Store provider"]);
-        let ends: [&str; 2] = ["Replace the key", "Stored."];
-        until(60, "an answer", || ends.iter().position(|it| story.phone.shows(it))) == 0
-    });
+fn insist_on_a_refused_key(story: &mut Story) {
+    story.phone.fill("provider", "mistyped");
+    story.tap(&["Store provider"]);
+    story.phone.wait_for("Replace the key");
     story.tap(&["Replace the key"]);
     story.phone.wait_for("Stored.");
-    attempts.unwrap()
 }
 
 fn create_the_first_fleet(story: &mut Story) {
@@ -78,12 +72,12 @@ fn create_the_first_fleet(story: &mut Story) {
     story.phone.wait_for("Stored.");
     story.phone.reload();
     story.phone.wait_for("A new value replaces it");
-    let version: String = (2 + insist_on_a_refused_key(story)).to_string();
+    insist_on_a_refused_key(story);
     story.phone.fill("provider", "second-key-of-the-test");
     story.tap(&["Store provider"]);
     story.phone.wait_for("Stored.");
     let secrets: Value = story.world.cluster.json(&["secret", "list", "birch"]);
-    assert_eq!(secrets["secrets"][0]["version"], version, "{secrets}");
+    assert_eq!(secrets["secrets"][0]["version"], "3", "{secrets}");
     story.world.cluster.ok(&["agent", "stop", "birch/bot", "--no-wait"]);
 }
 

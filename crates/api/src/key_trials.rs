@@ -1,14 +1,14 @@
 //! Tries the new key of a route at once, so that no customer finds the mistake.
 //!
-//! A key that replaces another is tried before it is stored. Only a refusal keeps it out, so that a
-//! leaked key stays replaceable during an outage.
+//! A key that replaces another is stored only after its trial has ended, however slow the model is.
+//! An outage of the provider does not keep the key out, so that a leaked key stays replaceable.
 
 use std::time::Duration;
 
-use fleet_control::leader::hosting::trials::{Trials, pending};
+use fleet_control::leader::hosting::trials::Trials;
 use fleet_proto::{
     error::status,
-    v1::{SetSecretResponse, model_trial::State as Verdict},
+    v1::{ModelTrial, SetSecretResponse, model_trial::State as Verdict},
 };
 use fleet_types::{FleetName, SecretName};
 use tokio::time::{Instant, timeout_at};
@@ -16,13 +16,24 @@ use tonic::{Code, Status};
 
 use crate::Api;
 
-/// Time after which `SetSecret` answers without a result, because clients repeat a call after 5 s.
+/// Time after which `SetSecret` answers without a result for a value that is stored already,
+/// because most clients repeat a call after 5 s.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Fails if the provider of a route has refused the value that is to replace `secret`.
+/// Fails if a route has refused the value that is to replace `secret`, or could not try the value.
 pub(crate) fn check_accepted(secret: &SecretName, tried: &SetSecretResponse) -> Result<(), Status> {
-    let refusal = tried.route_trials.iter().find(|(_, it)| it.state() == Verdict::KeyRefused);
-    let Some((route, trial)) = refusal else { return Ok(()) };
+    let find = |verdict: Verdict| tried.route_trials.iter().find(|(_, it)| it.state() == verdict);
+    let obstacle = find(Verdict::KeyRefused).or_else(|| find(Verdict::Pending));
+    let Some((route, trial)) = obstacle else { return Ok(()) };
+    if trial.state() == Verdict::Pending {
+        let why: String = format!(
+            "secret {secret} keeps its value, because route {route} could not try the new one \
+             ({}): try again, or call with --allow-refused-key (allow_refused_key)",
+            trial.message
+        );
+        let named = [("route", route.as_str())];
+        return Err(status(Code::FailedPrecondition, "KEY_UNTRIED", why, &named));
+    }
     let why: String = format!(
         "secret {secret} keeps its value, because route {route} fails with the new one: {}, or \
          call with --allow-refused-key (allow_refused_key)",
@@ -38,7 +49,8 @@ impl Api {
 
     /// Tries the routes that use a secret, and returns a response with only the results.
     ///
-    /// A `candidate` takes the place of the stored value. Routes that lack a value are not tried.
+    /// A `candidate` takes the place of the stored value, and its trials run to their end, which
+    /// takes at most 200 s. Routes that lack a value are not tried.
     pub(crate) async fn try_key(
         &self,
         fleet: &FleetName,
@@ -67,8 +79,14 @@ impl Api {
         });
         let mut response = SetSecretResponse::default();
         for (route, call, has_bots) in calls {
-            let ended = timeout_at(began + RESULT_TIMEOUT, call).await;
-            let trial = ended.ok().and_then(Result::ok).unwrap_or_else(pending);
+            let ended = match candidate {
+                Some(_) => Some(call.await),
+                None => timeout_at(began + RESULT_TIMEOUT, call).await.ok(),
+            };
+            let trial = ended.and_then(Result::ok).unwrap_or_else(|| ModelTrial {
+                state: Verdict::Pending.into(),
+                message: "the provider has not answered yet".into(),
+            });
             response.breaks_bots |= has_bots && trial.state() == Verdict::KeyRefused;
             response.route_trials.insert(route, trial);
         }

@@ -70,6 +70,7 @@ fn describe(status: &Status, sees_nodes: bool) -> String {
         | ("", Code::InvalidArgument) => status.message(),
         (_, Code::InvalidArgument) if metadata(status, "field").is_some() => status.message(),
         ("KEY_REFUSED", _) => "The provider refuses this key, so the present one stays.",
+        ("KEY_UNTRIED", _) => "This key could not be tried, so the present one stays. Try again.",
         ("AGENT_STOPPED", _) => "The agent is stopped. Start it first.",
         ("FLEET_SUSPENDED", _) => "The operator has suspended this fleet. Ask them to resume it.",
         ("CHANGE_IN_THE_WAY", _) => "The operator is changing this bot. Try again later.",

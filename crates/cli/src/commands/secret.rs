@@ -35,6 +35,9 @@ use crate::{
 
 /// Longest time for one attempt to replace the key.
 const REPLACE_MAX: Duration = Duration::from_secs(600);
+/// Longest time for one attempt to store a value. The leader may try a route's key for 200 s, and
+/// each repeat of the call would begin that trial anew.
+pub const SET_MAX: Duration = Duration::from_secs(230);
 
 /// The `secret` commands.
 #[derive(Subcommand)]
@@ -281,7 +284,7 @@ pub async fn run(global: &Global, command: Secret) -> Result<ExitCode> {
         Secret::Set { secret, exact, allow_refused_key, at_once, trial, follow } => {
             let name = parse(&secret)?;
             let (value, request_id) = (secret_value::read(&secret, exact)?, request_id());
-            let voters = voters(global, &client).await?;
+            let voters = voters(global, &client).await?.with_attempt(SET_MAX);
             let (at_once, trial_seconds) = (at_once.unwrap_or_default(), trial.seconds());
             let request = SetSecretRequest {
                 name,

@@ -13,7 +13,7 @@ use fleet_types::limits::{FLEET_SECRETS_BYTES_MAX, SECRET_BYTES_MAX, TEXT_BYTES_
 
 use super::{
     change::follow::{Follow, Followed, Trial, until_done},
-    secret::{display, is_on_its_way, parse, voters},
+    secret::{SET_MAX, display, is_on_its_way, parse, voters},
     secret_value::described,
 };
 use crate::{
@@ -84,7 +84,7 @@ fn read(args: &ImportSecrets) -> Result<BTreeMap<String, (String, String)>> {
 /// Stores the variables of a file as secrets, and waits until the agents have them.
 pub async fn run(global: &Global, client: &Client, args: ImportSecrets) -> Result<()> {
     let secrets = read(&args).context("nothing was stored")?;
-    let voters = voters(global, client).await?;
+    let voters = voters(global, client).await?.with_attempt(SET_MAX);
     let mut stored = ListSecretsResponse::default();
     let mut rows = Vec::new();
     let mut uses = Vec::new();

@@ -32145,7 +32145,7 @@ pub struct SetSecretResponse {
     #[prost(bool, tag = "90")]
     pub unchanged: bool,
     /// Results of the trial calls through the routes that use the secret, by route. The call waits up
-    /// to 3 seconds for them.
+    /// to 3 seconds for a trial that does not decide whether the value is stored.
     #[prost(btree_map = "string, message", tag = "91")]
     pub route_trials: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -32402,8 +32402,9 @@ pub mod secret_service_client {
         /// call with the reason VOTER_NEEDED, and names the voters. The fleet need not exist yet.
         ///
         /// Before a value replaces a secret of a model route, a node tries it at the route's provider. If
-        /// the provider refuses it within 3 seconds, the call fails with the reason KEY_REFUSED, and the
-        /// present value stays. An outage of the provider does not stop the call.
+        /// the provider refuses it, the call fails with the reason KEY_REFUSED, and the present value
+        /// stays. If the node is away, the reason is KEY_UNTRIED. An outage of the provider does not stop
+        /// the call. Allow the call 230 seconds, because a slow model can take 200.
         pub async fn set_secret(
             &mut self,
             request: impl tonic::IntoRequest<super::SetSecretRequest>,
@@ -32531,8 +32532,9 @@ pub mod secret_service_server {
         /// call with the reason VOTER_NEEDED, and names the voters. The fleet need not exist yet.
         ///
         /// Before a value replaces a secret of a model route, a node tries it at the route's provider. If
-        /// the provider refuses it within 3 seconds, the call fails with the reason KEY_REFUSED, and the
-        /// present value stays. An outage of the provider does not stop the call.
+        /// the provider refuses it, the call fails with the reason KEY_REFUSED, and the present value
+        /// stays. If the node is away, the reason is KEY_UNTRIED. An outage of the provider does not stop
+        /// the call. Allow the call 230 seconds, because a slow model can take 200.
         async fn set_secret(
             &self,
             request: tonic::Request<super::SetSecretRequest>,

@@ -92,6 +92,29 @@ fn a_refusal_is_neutral_and_a_problem_until_a_new_key() {
 }
 
 #[test]
+fn a_key_stays_until_a_slow_provider_has_judged_its_successor() {
+    run(async |bed| {
+        let provider = Provider::start().await;
+        agent_with(bed, &[("main", route(&provider))]).await;
+        let request = |value: &str| SetSecretRequest {
+            name: "fleets/f/secrets/key".into(),
+            value: value.into(),
+            ..Default::default()
+        };
+        let mut secrets = SecretServiceClient::new(bed.admin());
+        provider.answer(Reply(401, JSON, &[LATE]));
+        let refusal = secrets.set_secret(request("mistyped")).await.unwrap_err();
+        assert_eq!(fleet_proto::error::reason(&refusal).unwrap(), "KEY_REFUSED");
+
+        provider.answer(Reply(200, JSON, &[LATE]));
+        let stored = secrets.set_secret(request("right")).await.unwrap().into_inner();
+        let verdict = stored.route_trials["main"].state();
+        assert_eq!(verdict, fleet_proto::v1::model_trial::State::Answered);
+        assert_eq!(stored.secret.unwrap().version, 2);
+    });
+}
+
+#[test]
 fn any_run_without_a_success_is_a_problem() {
     run(async |bed| {
         let provider = Provider::start().await;

@@ -29,6 +29,8 @@ pub const EVENTS: &str = "text/event-stream";
 pub const HANG: &str = "hang";
 /// A piece at which the provider pauses for a minute.
 pub const MINUTE: &str = "minute";
+/// A first piece with which the provider sends even its status only after 20 s.
+pub const LATE: &str = "late";
 /// A piece at which the provider closes the connection.
 pub const CUT: &str = "cut";
 
@@ -101,6 +103,9 @@ impl Provider {
         let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
         self.requests.lock().unwrap().push(Request::from_parts(head, body));
         let Reply(status, media, pieces) = *self.reply.lock().unwrap();
+        if pieces.first() == Some(&LATE) {
+            sleep(Duration::from_secs(20)).await;
+        }
         if status == 0 {
             frame(pieces[0]).await?;
         }
