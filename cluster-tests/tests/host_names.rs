@@ -129,7 +129,8 @@ fn slow_chromium_stays_logged_in_across_an_update_a_move_and_a_power_cut() {
     let manifest: String = copy_example(&world, "examples/website/notes.yaml");
     let program: String = copy_example(&world, "examples/website/website.py");
     world.point_name_at(254);
-    world.cluster.ok(&["apply", &manifest]);
+    let failed = world.cluster.cli(&["apply", &manifest]);
+    assert!(failed.code != 0 && failed.err.contains("notes.bots.test has no"), "{failed:?}");
     until(90, "the failed order", || {
         let status: String = world.cluster.cli(&["status"]).out;
         (status.contains("notes.bots.test has no") && status.contains("10.87.0.254")).then_some(())

@@ -37,7 +37,7 @@ use futures::{
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
-use crate::{Api, agent::for_role};
+use crate::{Api, agent::for_role, domain::Certified};
 
 /// Most agents that are read at once, because commands wait while the state is read.
 const READ_MAX: usize = 250;
@@ -55,6 +55,8 @@ struct Leader {
     role: GrantRole,
     /// True for the wait of an apply, which fails for any agent that does not serve.
     must_serve: bool,
+    /// The names in the nodes' own certificates at the beginning of a wait with `must_serve`.
+    certified: Certified,
     /// The fleets in which this wait has begun the trial of a gateway.
     tried_fleets: Mutex<BTreeSet<FleetName>>,
     /// The awaited purge, if the call has stated the id of its fleet.
@@ -143,7 +145,10 @@ impl Source for Leader {
             api.raft.read(|state| {
                 names.iter().try_for_each(|name| {
                     let agent = state.agent(&resource::parse_agent("names", name)?);
-                    visit(name, agent.map(|agent| self.show(state, agent)).as_ref())
+                    let uncertified = agent
+                        .filter(|_| self.must_serve)
+                        .and_then(|it| api.uncertified(state, &it.spec, &self.certified));
+                    visit(name, agent.map(|agent| self.show(state, agent)).as_ref(), uncertified)
                 })
             })?;
             tokio::task::yield_now().await;
@@ -252,6 +257,10 @@ impl Service {
             _ => None,
         };
         let proves = matches!(&wait, Wait::Agents(request) if proves_bots(request));
+        let must_serve = matches!(&wait, Wait::Agents(request) if request.must_serve);
+        let needs_names = must_serve && self.api.raft.read(|state| !state.host_names().is_empty());
+        let certified: Certified =
+            if needs_names { self.api.ask_for_certificates().await } else { Certified::new() };
         let leader = Leader {
             api: self.api.clone(),
             proves_bots_since: proves.then(Instant::now),
@@ -259,7 +268,8 @@ impl Service {
             ending,
             slot,
             role: caller.role(),
-            must_serve: matches!(&wait, Wait::Agents(request) if request.must_serve),
+            must_serve,
+            certified,
         };
         let waiting = Waiting::begin(leader, wait).await?;
         Ok(Box::new(Open { api: self.api.clone(), waiting }))

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use fleet_client::wait::Standing;
 use fleet_core::{AgentSpec, State, model::SitePart, rules::RULES_OF_HOST_NAMES};
 use fleet_proto::{
     convert::api::timestamp,
@@ -81,6 +82,33 @@ impl Api {
             }
         };
         state.host_names().iter().map(show).collect()
+    }
+
+    /// Judges the first host name of an agent that has no valid certificate. A failed order ends a
+    /// wait, because the next one may be a day away.
+    pub(crate) fn uncertified(
+        &self,
+        state: &State,
+        spec: &AgentSpec,
+        certified: &Certified,
+    ) -> Option<Standing> {
+        spec.host_names.iter().find_map(|(name, _)| {
+            let lack = |why: &str| format!("{name} has no valid certificate: {why}");
+            let Some(domain) = self.certification(state) else {
+                return Some(Standing::Failed(lack("the cluster has no domain")));
+            };
+            let known: Certification = self.certification_of(state, &domain, name);
+            let now_ms: u64 = clock::cluster_now().0;
+            if known.issued().is_some_and(|it| it.ends_ms > now_ms) {
+                return None;
+            }
+            let failure: String = super::failure(state, &known, certified);
+            if failure.is_empty() || known.is_due(now_ms) {
+                return known.uses_acme().then(|| Standing::Waits(lack("an order is under way")));
+            }
+            let advice: &str = "`fleet-cluster status` names the remedy";
+            Some(Standing::Failed(format!("{}; {advice}", lack(&failure))))
+        })
     }
 
     /// Refuses a host name that the cluster cannot serve. A name that is in use passes, so that a

@@ -40,8 +40,8 @@ use fleet_types::{NodeId, Revision, Timestamp};
 use prost::Message;
 use tonic::{Code, Request, Response, Status};
 
-pub(crate) use self::acme::keep_certified;
-use self::{own_certificates::Certified, schedule::Certification};
+use self::schedule::Certification;
+pub(crate) use self::{acme::keep_certified, own_certificates::Certified};
 use crate::Api;
 
 /// The facts that only the present leader needs.

@@ -54,7 +54,7 @@ pub(super) fn failure(
 
 impl Api {
     /// Asks the nodes now, because an operator may have installed a certificate a moment ago.
-    pub(super) async fn ask_for_certificates(&self) -> Certified {
+    pub(crate) async fn ask_for_certificates(&self) -> Certified {
         let nodes = self.raft.read(|state| {
             let nodes = candidates(state, &self.certification(state)?)?;
             Some(Vec::from_iter(nodes.into_iter().map(|it| (it.id, it.address.clone()))))

@@ -178,7 +178,7 @@ impl Agents {
         let now_seconds = source.now_seconds();
         let counts_copies = matches!(request.goal(), Goal::HomeCopied | Goal::HomeReplaced);
         let mut look = Look::default();
-        let mut visit = |name: &str, agent: Option<&Agent>| {
+        let mut visit = |name: &str, agent: Option<&Agent>, uncertified: Option<Standing>| {
             let Some(member) = members.get_mut(name) else { return Ok(()) };
             let Some(agent) = agent else {
                 if request.goal() == Goal::Deleted {
@@ -202,7 +202,10 @@ impl Agents {
                 Verdict::Waiting if is_exempt => (Verdict::Done, member.trial.ready_for(now)),
                 verdict => (verdict, member.trial.ready_for(now)),
             };
-            let standing = standing(agent, request, trial)?;
+            let standing = match standing(agent, request, trial)? {
+                Standing::Reached if request.must_serve => uncertified.unwrap_or(Standing::Reached),
+                other => other,
+            };
             look.add(name, agent, member, standing);
             let is_uncopied = counts_copies && stage_of(agent) == Stage::Uncopied;
             look.response.uncopied_count += u32::from(is_uncopied);

@@ -17,7 +17,7 @@ use fleet_types::limits::MESSAGE_BYTES_MAX;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status, Streaming};
 
-use super::{Source, Verdict, Visit, Wait, Waiting, duration, shorten};
+use super::{Source, Standing, Verdict, Visit, Wait, Waiting, duration, shorten};
 use crate::{Client, call, is_unanswered};
 
 /// Pause before a caller opens a broken stream again.
@@ -40,6 +40,14 @@ struct Polling<'a> {
 /// Takes a missing fleet or agent for an empty answer.
 fn or_empty<T: Default>(answer: Result<T, Status>) -> Result<T, Status> {
     answer.or_else(|it| if it.code() == Code::NotFound { Ok(T::default()) } else { Err(it) })
+}
+
+/// Fails an agent with host names, because most callers may not read the state of certificates.
+fn uncertified(agent: &Agent) -> Option<Standing> {
+    let name: &String = agent.spec.as_ref()?.host_names.keys().next()?;
+    Some(Standing::Failed(format!(
+        "the leader has too many waits to check the certificate of {name}: repeat the call"
+    )))
 }
 
 impl Polling<'_> {
@@ -78,7 +86,7 @@ impl Source for Polling<'_> {
         if let [name] = names {
             let request = GetAgentRequest { name: name.clone() };
             let found = or_empty(call!(self.client, AgentServiceClient::get_agent, request).await)?;
-            return visit(name, found.agent.as_ref());
+            return visit(name, found.agent.as_ref(), found.agent.as_ref().and_then(uncertified));
         }
         // A list of all fleets would silently lack those that the caller may not see.
         let mut listed_fleet = "";
@@ -89,7 +97,7 @@ impl Source for Polling<'_> {
                 listed = or_empty(self.list(fleet).await)?;
                 listed_fleet = fleet;
             }
-            visit(name, listed.get(name))?;
+            visit(name, listed.get(name), listed.get(name).and_then(uncertified))?;
         }
         Ok(())
     }

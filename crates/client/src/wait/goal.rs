@@ -21,9 +21,12 @@ use crate::lookup::display_agent;
 const FIRST_LOGIN_MAX: Duration = Duration::from_secs(20);
 
 /// The result of one look at an agent.
-pub(super) enum Standing {
+pub enum Standing {
+    /// The agent has reached the goal.
     Reached,
+    /// The agent need not reach the goal.
     Skipped,
+    /// The agent is ready, and must stay so.
     OnTrial,
     /// With the obstacle.
     Waits(String),

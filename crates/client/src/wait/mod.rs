@@ -29,7 +29,7 @@ use tonic::{Code, Status};
 pub use self::{
     bot::proves_bots,
     caller::{Purge, follow, follow_purge},
-    goal::{has_exited, is_moving, state_in_words, state_name},
+    goal::{Standing, has_exited, is_moving, state_in_words, state_name},
     waiting::{Source, Visit, Waiting},
 };
 use crate::lookup::display_agent;

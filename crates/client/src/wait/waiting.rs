@@ -8,7 +8,7 @@ use fleet_proto::v1::{
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
-use super::{Verdict, Wait, agents::Agents, shorten};
+use super::{Standing, Verdict, Wait, agents::Agents, shorten};
 
 /// Addition to the pause for each awaited agent, so that the waits of one caller visit about 5,000
 /// agents a second.
@@ -20,8 +20,10 @@ const LONG_PAUSE: Duration = Duration::from_millis(250);
 /// Time after which a wait repeats its progress.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// Gets the resource name of an agent, and the agent if it exists.
-pub type Visit<'a> = dyn FnMut(&str, Option<&Agent>) -> Result<(), Status> + Send + 'a;
+/// Gets the resource name of an agent, the agent if it exists, and its standing if one of its host
+/// names lacks a certificate. That standing counts only in a wait with `must_serve`.
+pub type Visit<'a> =
+    dyn FnMut(&str, Option<&Agent>, Option<Standing>) -> Result<(), Status> + Send + 'a;
 
 /// The facts that a wait reads.
 pub trait Source: Send + Sync {
@@ -204,7 +206,7 @@ mod tests {
 
         async fn agents(&self, names: &[String], visit: &mut Visit<'_>) -> Result<(), Status> {
             self.1.fetch_add(1, Relaxed);
-            names.iter().try_for_each(|name| visit(name, Some(&Agent::default())))
+            names.iter().try_for_each(|name| visit(name, Some(&Agent::default()), None))
         }
 
         async fn change(&self, _: GetChangeRequest) -> Result<Option<Change>, Status> {

@@ -34744,7 +34744,8 @@ pub struct WaitForAgentsRequest {
     pub ignore_logins: bool,
     /// If true, the call fails for a ready agent whose condition says that it does not serve. Only a
     /// channel that awaits its link fails no agent without `bot`. In a fleet with
-    /// `trials_ignore_chats`, the call also overlooks REASON_MESSAGES_FAILING.
+    /// `trials_ignore_chats`, the call also overlooks REASON_MESSAGES_FAILING. The call waits for the
+    /// certificate of each host name, and fails if its order has failed.
     #[prost(bool, tag = "12")]
     pub must_serve: bool,
 }

@@ -147,6 +147,24 @@ fn a_name_leads_to_one_agent_and_is_never_the_domain() {
 }
 
 #[test]
+fn an_apply_fails_while_a_name_lacks_its_certificate() {
+    run(async |bed| {
+        let admin = Person::admin(bed).await;
+        // This listener of the test has a certificate that no machine trusts.
+        let untrusted = format!("https://{}", bed.node(1).public.address());
+        let domain = json!({"domain": {"host": "bots.test", "acmeDirectory": untrusted}});
+        admin.ok(SET_DOMAIN, domain).await;
+        for _ in 0..2 {
+            let refusal = admin.refused(APPLY, fleet("f", "", "app.test: 0"), "AGENT_FAILED").await;
+            assert!(refusal.contains("app.test has no valid certificate"), "{refusal}");
+            assert!(refusal.contains(&untrusted), "{refusal}");
+        }
+        admin.ok(APPLY, fleet("g", "", "")).await;
+        admin.ok(APPLY, fleet("f", "", "")).await;
+    });
+}
+
+#[test]
 fn a_fleet_with_bounds_has_only_the_names_that_an_admin_allows() {
     run(async |bed| {
         let admin = with_domain(bed).await;
