@@ -82,6 +82,20 @@ an erasure takes the turns that quote the guest:
     - {model: {text: Noted medlar}, owner: {op: hand_back}, read: Noted medlar, settle: true}
     - {owner: {op: erase, guest: "{ada}", gets: {erased: 1}}, home_loses: [medlar]}
 
+a message stays closed when an erasure takes its answer:
+  channels: [telegram]
+  steps:
+    - {guest: Ada, keep_guest: ada, keep_number: author}
+    - {guest: Bo, traits: {group: -3}, mention: Q1, read: A1, settle: true, owner: {op: take_over}, keep_guest: bo}
+    - {mention: Q2, report: {left: {taken_over: 1}}}
+    - {quote: {text: Q3, quoted: medlar, author: "{author}"}, report: {left: {taken_over: 2}}}
+    # One answer ends both messages, and goes with the quote.
+    - {model: {text: Noted medlar}, owner: {op: hand_back}, read: Noted medlar, settle: true}
+    - {owner: {op: erase, guest: "{ada}", gets: {erased: 1}}, home_loses: [medlar]}
+    - {model: {text: Done}, owner: {op: take_over}}
+    - {guest: Cy, traits: {group: -3}, mention: Q4, report: {left: {taken_over: 3}}}
+    - {owner: {op: hand_back}, read: Done, settle: true, request: "~Q2.*act on the open messages of {bo}"}
+
 only a person addresses the bot, and an erasure takes only that person's files:
   channels: [telegram]
   slow: true

@@ -12,7 +12,7 @@ import json
 import re
 import time
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -204,19 +204,29 @@ async def chat_of_asker(found: Session, guest: str) -> Session:
     return as_chat_of(found, speakers.get(guest, {"guest": guest, "name": ""}))
 
 
+def open_after(found: list[Json], record: Json, who: Json) -> list[Json]:
+    """Returns what is open after one more record. The bot answers one member at a time."""
+    author: str = author_of(record)
+    if author == "owner":
+        return list(filter(is_note, found))
+    if record.get(CLOSES) or (author == "bot" and not record.get("tool_calls")):
+        return [it for it in found if speaker_of(it)["guest"] != who.get("guest")]
+    return [*found, record] if speaker_of(record) else found
+
+
 async def open_records(key: str) -> list[Json]:
-    """Returns the messages and notes without an answer. The bot answers one member at a time."""
+    """Returns the messages and notes without an answer."""
     found: list[Json] = []
     session = await inbox().agent.sessions.state.get(key)
     for _, record, who in with_speakers(enumerate(session.messages)):
-        author: str = author_of(record)
-        if author == "owner":
-            found = list(filter(is_note, found))
-        elif record.get(CLOSES) or (author == "bot" and not record.get("tool_calls")):
-            found = [it for it in found if speaker_of(it)["guest"] != who.get("guest")]
-        elif speaker_of(record):
-            found.append(record)
+        found = open_after(found, record, who)
     return found
+
+
+def closing_fields(speaker: Json) -> Json:
+    # By this source, an erasure of the member finds the record.
+    added: Json = {"sources": [source_of(speaker | {"quotes": []})]}
+    return {CLOSES: True, "_hidden_history": True, "_runtime_context": added}
 
 
 async def close_open(key: str, is_silenced: Callable[[str], bool]) -> None:
@@ -224,11 +234,8 @@ async def close_open(key: str, is_silenced: Callable[[str], bool]) -> None:
     speakers: list[Json] = list(map(speaker_of, await open_records(key)))
     for guest, speaker in {it["guest"]: it for it in speakers}.items():
         if is_silenced(guest):
-            # By this source, an erasure of the member finds the record.
-            added: Json = {"sources": [source_of(speaker | {"quotes": []})]}
-            fields: Json = {CLOSES: True, "_hidden_history": True, "_runtime_context": added}
             session = await inbox().agent.sessions.state.get(key)
-            await append(session, "assistant", CLOSING.format(guest=guest), fields)
+            await append(session, "assistant", CLOSING.format(guest=guest), closing_fields(speaker))
 
 
 async def answer_each(found: Session, note: str, marks: Json) -> None:
@@ -280,6 +287,21 @@ async def silence(guests: set[str]) -> None:
     await drop([it for it in asked if guest_in(it.message.metadata) in guests])
 
 
+def without_turns_of(records: list[Json], guests: set[str]) -> Iterator[Json]:
+    """An answer to a quote also ends its member's earlier messages, which must not open again."""
+    found: list[Json] = []
+    for _, record, who in with_speakers(enumerate(records)):
+        after: list[Json] = open_after(found, record, who)
+        if not guests & persons_in(who):
+            found = after
+            yield record
+        elif len(after) < len(found):
+            found = after
+            # The time stays, because the retention counts from a member's last record.
+            place: Json = {name: record[name] for name in ("role", "timestamp") if name in record}
+            yield place | {"content": CLOSING.format(guest=who["guest"])} | closing_fields(who)
+
+
 async def keep_only_others(key: str, guests: set[str]) -> None:
     """Replaces a session in one transaction. Its summary and all other state may quote anybody."""
     state = inbox().agent.sessions.state
@@ -287,9 +309,7 @@ async def keep_only_others(key: str, guests: set[str]) -> None:
 
     def write() -> Any:
         old = state._load(key)
-        turns = with_speakers(enumerate(old.messages))
-        kept = [it for _, it, who in turns if not guests & persons_in(who)]
-        kept = [it for it in kept if not is_boundary(it)]
+        kept = [it for it in without_turns_of(old.messages, guests) if not is_boundary(it)]
         metadata = {name: old.metadata[name] for name in (GUEST, TURN) if name in old.metadata}
         new = type(old)(key, kept, old.created_at, old.updated_at, metadata)
         state._store.delete(key)
