@@ -109,10 +109,8 @@ impl Transport for Client {
             // `Client::call` unwraps one response, and the chat needs the headers.
             message.attempt(|it| async move { service.send_message(it).await.map(Response::new) })
         };
-        match self.with_attempt(ATTEMPT_MAX).call(call).await {
-            Ok(response) => Ok(response.map(StreamExt::boxed)),
-            Err(error) => Err(message.request.explain_refusal(error, "the called node")),
-        }
+        let response = self.with_attempt(ATTEMPT_MAX).call(call).await?;
+        Ok(response.map(StreamExt::boxed))
     }
 }
 

@@ -141,11 +141,8 @@ impl Agents {
                 let mut packed: SendMessageRequest = message.clone();
                 let files: Vec<Attachment> = mem::take(&mut packed.attachments);
                 packed.attach(files);
-                let node: String = format!("node {}", place.node_display_name);
-                let answers: Response<Streaming<SendMessageResponse>> = client
-                    .send_message(forwarded(packed))
-                    .await
-                    .map_err(|refusal| message.explain_refusal(repeatable(refusal), &node))?;
+                let answers: Response<Streaming<SendMessageResponse>> =
+                    client.send_message(forwarded(packed)).await.map_err(repeatable)?;
                 Ok(self.relay_reply(id, place, answers.into_inner()))
             };
             sent.boxed()
