@@ -7,10 +7,6 @@ use crate::{
     digests::mix,
 };
 
-/// Number of zero blocks up to which a list has their hashes. Older nodes know only that form, and
-/// send a file again if it is listed with holes.
-const LISTED_ZEROS_MAX: u64 = 64;
-
 /// The blocks of a file that do not consist of zeros: their numbers, in order, and their hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hashes(Vec<(u32, Hash)>);
@@ -48,6 +44,8 @@ impl Hashes {
     }
 
     /// Reads the hashes in the list of another node. Returns none unless they cover the file.
+    ///
+    /// Release 0.7.0 lists the hashes of a few zero blocks instead of holes.
     pub(crate) fn from_known(file: &KnownFile) -> Option<Self> {
         let (holes, odd) = file.holes.as_chunks::<2>();
         let listed = if holes.is_empty() { &file.hashes } else { &file.data_hashes };
@@ -75,9 +73,6 @@ impl Hashes {
     /// Describes a file with `size` bytes for another node.
     pub(crate) fn to_known(&self, path: &[u8], size: u64) -> KnownFile {
         let mut file = KnownFile { path: path.into(), size, ..KnownFile::default() };
-        if let Some(hashes) = self.with_zeros(size) {
-            return KnownFile { hashes, ..file };
-        }
         let mut next = 0;
         for (number, hash) in &self.0 {
             if *number > next {
@@ -90,24 +85,10 @@ impl Hashes {
         if count > next {
             file.holes.extend([next, count - next]);
         }
+        if file.holes.is_empty() {
+            file.hashes = std::mem::take(&mut file.data_hashes);
+        }
         file
-    }
-
-    /// Returns the hashes of all blocks; none if many of them consist of zeros.
-    fn with_zeros(&self, size: u64) -> Option<Vec<u8>> {
-        let (block, count) = (block_bytes(size), number(size, size));
-        let with_data = self.0.len() as u64;
-        if u64::from(count) > 2 * with_data + LISTED_ZEROS_MAX {
-            return None;
-        }
-        let (mut all, mut data, mut zeros) = (Vec::new(), self.0.iter().peekable(), None);
-        for next in 0..count {
-            all.extend(match data.next_if(|(number, _)| *number == next) {
-                Some((_, hash)) => *hash,
-                None => hash_of_zeros(block.min(size - u64::from(next) * block), &mut zeros)?,
-            });
-        }
-        Some(all)
     }
 }
 

@@ -271,7 +271,7 @@ fn create_copy(work: Work, uid: u32) -> Result<(Work, Writer), StoreError> {
 pub(crate) fn abilities(store: &HomeStore) -> Abilities {
     let takes_extended_attributes =
         fs::File::open(store.path("")).is_ok_and(extended::is_supported);
-    Abilities { takes_hard_links: true, takes_extended_attributes }
+    Abilities { takes_extended_attributes }
 }
 
 /// Lists everything in `directory`.

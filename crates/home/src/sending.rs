@@ -163,14 +163,11 @@ impl Reading<'_> {
         let first = (about.links > 1)
             .then(|| first_names.entry(about.inode).or_insert_with(|| path.clone()).clone());
         if let Some(first) = first.filter(|first| first != path) {
-            if self.source.reader.takes_hard_links {
-                self.touch_parent(path);
-                let content = self.draft.files().get(&first).map_or(0, |it| it.content);
-                self.set(path, Entry { is_further_name: true, content, ..entry });
-                self.hard_links.insert(path.clone(), first);
-                return Ok(());
-            }
-            entry.lacks = Some(Reason::HardLink);
+            self.touch_parent(path);
+            let content = self.draft.files().get(&first).map_or(0, |it| it.content);
+            self.set(path, Entry { is_further_name: true, content, ..entry });
+            self.hard_links.insert(path.clone(), first);
+            return Ok(());
         }
         if self.is_other_file(path, &about) {
             self.remove_entry(path)?;

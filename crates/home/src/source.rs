@@ -119,8 +119,6 @@ pub struct Source<'a> {
 /// Kinds of changes that not every node can apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Abilities {
-    /// False if each name of a file has to travel as a file of its own.
-    pub takes_hard_links: bool,
     /// False if the node cannot store extended attributes.
     pub takes_extended_attributes: bool,
 }
@@ -284,7 +282,7 @@ impl SourceError {
 impl<'a> Source<'a> {
     /// Returns a reader of `home`, which belongs to the agent with the Unix user id `uid`.
     pub fn new(home: &'a Path, skip: &'a Skip, uid: u32) -> Self {
-        let reader = Abilities { takes_hard_links: true, takes_extended_attributes: true };
+        let reader = Abilities { takes_extended_attributes: true };
         Self {
             home,
             skip,

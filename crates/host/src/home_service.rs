@@ -542,8 +542,7 @@ impl HomeCopyService for HomeService {
             let why = format!("the leader does not permit node {reader} to read this HOME now");
             return Err(refused(Code::Unavailable, "NOT_PERMITTED", why));
         }
-        let SyncStart { takes_hard_links, takes_extended_attributes, .. } = start;
-        let abilities = Abilities { takes_hard_links, takes_extended_attributes };
+        let abilities = Abilities { takes_extended_attributes: start.takes_extended_attributes };
         let index = if start.base == 0 { listed(&mut requests).await? } else { Index::default() };
         let alone = match is_for_history(&start) {
             true => None,

@@ -7,13 +7,13 @@ use std::{
     time::SystemTime,
 };
 
-use fleet_proto::home::{KnownFile, change};
+use fleet_proto::home::KnownFile;
 use prost::Message;
 use rustix::fs::{XattrFlags, getxattr, removexattr, setxattr};
 use twox_hash::XxHash3_128;
 
 use super::fixture::{Fixture, Running, assert_same, contents, data_bytes, hard_links, settle};
-use crate::{Abilities, Skip};
+use crate::{Abilities, Skip, hashes::Hashes};
 
 fn link(fixture: &Fixture, from: &str, to: &str) {
     fs::hard_link(fixture.home.join(from), fixture.home.join(to)).unwrap();
@@ -102,21 +102,17 @@ fn extended_attributes_follow() {
 }
 
 #[test]
-fn an_older_node_gets_only_changes_that_it_knows() {
+fn a_disk_without_extended_attributes_gets_none() {
     let mut fixture = on_disk();
-    fixture.reader = Abilities { takes_hard_links: false, takes_extended_attributes: false };
-    fixture.write("a", "1");
-    link(&fixture, "a", "b");
+    fixture.reader = Abilities { takes_extended_attributes: false };
     fixture.write("c", "2");
     set(&fixture.home.join("c"), b"value");
     let (_, messages) = fixture.sync();
     for change in messages.iter().flat_map(|message| &message.changes) {
-        assert!(change.kind() != change::Kind::HardLink && change.extended.is_none());
+        assert!(change.extended.is_none());
     }
     assert_same(&contents(&fixture.home), &contents(&fixture.copy()));
-    let left_out =
-        ["b (a hard link, copied as a file of its own)", "c (only its extended attributes)"];
-    assert_eq!(fixture.index.left_out(), left_out);
+    assert_eq!(fixture.index.left_out(), ["c (only its extended attributes)"]);
 }
 
 fn known(fixture: &Fixture) -> Vec<KnownFile> {
@@ -130,14 +126,18 @@ fn known(fixture: &Fixture) -> Vec<KnownFile> {
 }
 
 #[test]
-fn a_list_has_the_hashes_that_older_nodes_expect() {
+fn a_list_names_holes_and_equals_a_list_with_hashes_of_zeros() {
     let mut fixture = Fixture::new();
     let data = [vec![1; 4096], vec![0; 4096], vec![2; 4096], vec![0; 10]];
     fixture.write("file", data.concat());
     fixture.sync();
-    let hashes = data.map(|block| XxHash3_128::oneshot(&block).to_le_bytes()).concat();
-    let file = KnownFile { path: "file".into(), size: 12_298, hashes, ..KnownFile::default() };
-    assert_eq!(known(&fixture), [file]);
+    let hashes = data.map(|block| XxHash3_128::oneshot(&block).to_le_bytes());
+    let file = KnownFile { path: "file".into(), size: 12_298, ..KnownFile::default() };
+    let with_zeros = KnownFile { hashes: hashes.concat(), ..file.clone() };
+    let data_hashes = [hashes[0], hashes[2]].concat();
+    let with_holes = KnownFile { holes: vec![1, 1, 3, 1], data_hashes, ..file };
+    assert_eq!(Hashes::from_known(&with_zeros).unwrap(), Hashes::from_known(&with_holes).unwrap());
+    assert_eq!(known(&fixture), [with_holes]);
     fixture.base = 0;
     let changes = fixture.sync().1.into_iter().flat_map(|message| message.changes);
     assert_eq!(changes.flat_map(|change| change.blocks).count(), 0);

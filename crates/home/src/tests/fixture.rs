@@ -70,7 +70,7 @@ impl Fixture {
         // A sweep would hide a change that no event has reported.
         let limits =
             Limits { frozen, frozen_long: frozen, sweep_rounds: None, ..Limits::default() };
-        let reader = Abilities { takes_hard_links: true, takes_extended_attributes: true };
+        let reader = Abilities { takes_extended_attributes: true };
         Self {
             _dir: dir,
             home,

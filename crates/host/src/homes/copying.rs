@@ -102,7 +102,8 @@ impl Remote {
             copy_number: None,
             number_min: self.source.number_min,
             refuses_damage: self.source.refuses_damage,
-            takes_hard_links: abilities.takes_hard_links,
+            // A node of release 0.7.0 would otherwise send each name as a file of its own.
+            takes_hard_links: true,
             takes_extended_attributes: abilities.takes_extended_attributes,
         }
     }

@@ -307,7 +307,7 @@ mod tests {
     fn a_long_look_at_the_copy_of_one_fleet_holds_up_no_other_fleet() {
         let serving: Serving = Serving::start();
         let [noisy, quiet]: [AgentId; 2] = ["noisy/a", "quiet/a"].map(|it| it.parse().unwrap());
-        let abilities = Abilities { takes_hard_links: true, takes_extended_attributes: true };
+        let abilities = Abilities { takes_extended_attributes: true };
         serving.remember(&noisy, NodeId(2), Remembered::listed(Index::default(), abilities));
         let (done, is_done) = std::sync::mpsc::channel();
         let has_passed: Option<bool> = std::thread::scope(|scope| {
