@@ -255,12 +255,11 @@ fn a_group_thaws_when_the_daemon_is_killed() {
     until(5, "the end of the process that thaws", ended);
 }
 
-/// An older `fleet-launch` ends with code 125 when its input is empty.
 #[test]
-fn agents_are_frozen_beside_an_older_launcher_too() {
-    let (mut frozen, mut other) = (Echo::start("older"), Echo::start("free-older"));
+fn agents_are_frozen_although_the_thawer_fails_to_start() {
+    let (mut frozen, mut other) = (Echo::start("alone"), Echo::start("free-alone"));
     let mut daemon = StandIn::start(&frozen.group, |path| {
-        fs::write(path, "#!/bin/sh\ncat\nexit 125\n").unwrap();
+        fs::write(path, "#!/bin/sh\nexit 125\n").unwrap();
         fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
     });
     frozen.stands_still(&mut other);

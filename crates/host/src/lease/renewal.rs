@@ -327,10 +327,7 @@ impl Renewal {
         let mut tried: Vec<String> = Vec::new();
         while let Some((member, answer)) = calls.next().await {
             match answer {
-                Ok((_, grant)) if !grant.has_lists => return Answer::Silence(older_cluster()),
-                Ok((node, grant)) => {
-                    return Answer::Granted { voter: (node, member.lease_address.clone()), grant };
-                }
+                Ok((node, grant)) => return judge((node, member.lease_address.clone()), grant),
                 Err(status) if is_refusal(&status) => return Answer::Refused,
                 Err(status) => {
                     let Member { node_id, lease_address, .. } = member;
@@ -339,6 +336,15 @@ impl Renewal {
             }
         }
         Answer::Silence(tried.join("; "))
+    }
+}
+
+/// Accepts the grant of a voter, unless the cluster is too old for this node.
+fn judge(voter: (NodeId, String), grant: RenewResponse) -> Answer {
+    if grant.has_lists {
+        Answer::Granted { voter, grant }
+    } else {
+        Answer::Silence(older_cluster())
     }
 }
 
@@ -370,4 +376,19 @@ async fn renew(
         Ok((node, answer))
     };
     timeout(limit, call).await.map_err(|_| Status::deadline_exceeded("no answer"))?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_grant_of_an_older_leader_is_no_lease() {
+        let answer = |has_lists: bool| {
+            let grant = RenewResponse { has_lists, ..RenewResponse::default() };
+            judge((NodeId(1), "n1:7402".to_owned()), grant)
+        };
+        assert!(matches!(answer(true), Answer::Granted { .. }));
+        assert!(matches!(answer(false), Answer::Silence(why) if why.contains(OLDEST_PEER_RELEASE)));
+    }
 }

@@ -1,11 +1,13 @@
 //! Answers to gRPC calls that a provisioning tool may make, but the command line does not.
 
+use fleet_client::{JoinError, Token};
+use fleet_core::rules::OLDEST_PEER;
 use fleet_proto::{
     error::{metadata, reason},
     v1::{
         Agent, AgentSpec, BatchCreateAgentsRequest, CreateAgentRequest, CreateTokenRequest,
-        DeleteAgentRequest, ListAgentsRequest, MoveAgentRequest, MovePolicy, ResourceLimits,
-        RevokeTokenRequest, SetMovePolicyRequest, StopAgentRequest,
+        DeleteAgentRequest, JoinClusterRequest, ListAgentsRequest, MoveAgentRequest, MovePolicy,
+        ResourceLimits, RevokeTokenRequest, SetMovePolicyRequest, StopAgentRequest,
         agent::{DesiredState, State},
         agent_service_client::AgentServiceClient,
         agent_spec::Class,
@@ -15,6 +17,7 @@ use fleet_proto::{
     },
 };
 use fleet_testbed::{Testbed, agent_request, run};
+use fleet_types::HostPort;
 use tonic::{Code, Status, codec::CompressionEncoding::Gzip};
 
 /// Returns a request to create the agent `f/{name}`.
@@ -99,6 +102,28 @@ fn a_retry_returns_the_same_join_token() {
         assert_eq!(reason(&gone).as_deref(), Some("TOKEN_UNKNOWN"));
         let again = tokens.create_token(create(2, "one")).await.unwrap().into_inner();
         assert_eq!((again.token, &*again.secret), (None, ""));
+    });
+}
+
+#[test]
+fn an_older_build_cannot_join() {
+    run(async |bed| {
+        let mut tokens = TokenServiceClient::new(bed.admin());
+        let created = tokens.create_token(CreateTokenRequest::default()).await.unwrap();
+        let token: Token = created.into_inner().secret.parse().unwrap();
+        let voter = HostPort::parse_api(&bed.get_node(1).await.api_address).unwrap();
+        let request = JoinClusterRequest {
+            node_name: "older".into(),
+            api_address: "127.0.0.1:7400".into(),
+            peer_address: "127.0.0.1:7401".into(),
+            lease_address: "127.0.0.1:7402".into(),
+            storage_id: "0".repeat(32),
+            rules: OLDEST_PEER - 1,
+            ..JoinClusterRequest::default()
+        };
+        let answer = Box::pin(fleet_client::join(&voter, &token, request)).await;
+        let Err(JoinError::Refused(refused)) = answer else { panic!("the voter has not refused") };
+        assert_refused(&refused, Code::FailedPrecondition, "BUILD_TOO_OLD");
     });
 }
 
