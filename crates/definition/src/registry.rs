@@ -67,7 +67,9 @@ pub struct Runtimes {
     variables: BTreeMap<String, String>,
 }
 
-/// Gives a copy of a built-in definition the keys that release 0.3.0 had in its code.
+/// Completes a user's copy of a built-in definition with the keys that the copy omits.
+///
+/// Stored runtime files from release 0.3.0 lack these keys, and must keep their meaning.
 fn inherit(copy: &mut Definition, built_in: &Definition) {
     if let (Some(own), Some(other)) = (&mut copy.secrets.reference, &built_in.secrets.reference) {
         own.inherit(other);

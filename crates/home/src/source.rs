@@ -265,7 +265,7 @@ pub enum SourceError {
 impl SourceError {
     /// Returns whether `message` tells of a failure that ends when the agent stops.
     ///
-    /// The words decide, because older nodes report nothing else about a failure.
+    /// The words decide, because a node's report of a copy has the failure only as text.
     pub fn ends_with_stop(message: &str) -> bool {
         ["would stand still", "changed in HOME while", "cannot be frozen"]
             .iter()

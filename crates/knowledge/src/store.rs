@@ -23,12 +23,12 @@ const SCHEMA: &str = "
     CREATE TABLE passages (id INTEGER PRIMARY KEY, file_id, place, text);";
 pub(crate) const TOKENIZER: &str =
     "tokenize = \"porter unicode61 remove_diacritics 2 categories 'L* N* M* Co'\"";
-/// Tables that release 0.6.0 lacks. They need no new format, so a bot can fail over to such a node.
+/// Tables that a database from release 0.6.0 lacks until its next change.
 const ADDITIONS: &str = "
     CREATE TABLE readings (id INTEGER PRIMARY KEY, version, language);
     CREATE TABLE vectors (id INTEGER PRIMARY KEY, vector);
     CREATE TABLE embedder (model, sample);";
-/// Keep those tables right also while that release changes the files.
+/// Delete the rows of those tables with their files and passages. `remove` relies on this.
 const TRIGGERS: &str = "
     CREATE TRIGGER reading_ends AFTER DELETE ON files
         BEGIN DELETE FROM readings WHERE id = old.id; END;

@@ -46,8 +46,8 @@ pub struct Thawer {
 impl Thawer {
     /// Starts the process. A daemon calls this once.
     ///
-    /// Logs a warning if the process cannot be started, for instance because `fleet-launch` is
-    /// older than this program. Groups can be frozen without the process, too.
+    /// Logs a warning if the process cannot be started, because groups can be frozen without the
+    /// process, too.
     #[must_use]
     pub fn start() -> Self {
         let pipe = start().inspect_err(|error| {

@@ -7,8 +7,6 @@ use tonic::Status;
 use crate::error::invalid_field;
 
 /// Prefix with which `ConnectionStart.public_path` names one of an agent's `public_sockets`.
-///
-/// An older node refuses such a path, whereas it would ignore a new field and take the connection.
 pub const SOCKET_PREFIX: &str = "ws:";
 
 /// Prefix with which `ConnectionStart.public_path` names one of an agent's `host_names`. For a

@@ -63,7 +63,7 @@ pub(crate) fn may_lack_room(why: &str) -> bool {
 
 /// Returns whether the failure of a node, which arrives as text, may be that of a full target.
 pub fn means_full(failure: &str) -> bool {
-    // Nodes of release 0.3.0 pass on restic's own words.
+    // Another error, such as an invalid lock, can take precedence and quote the refused write.
     failure.contains(IS_FULL) || failure.contains("Save(<") && has_any(failure, &FULL)
 }
 

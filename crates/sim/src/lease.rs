@@ -182,7 +182,7 @@ impl Lease {
             .collect();
         let mut this = Self {
             repeats_requests: rng.random_bool(0.5),
-            // Releases differ in this time, so the promise must hold for each length.
+            // The promise must not depend on this time, so each run has another length.
             patience: rng.random_range(0..=us(node.fence_after_ms())),
             rng,
             mistake,
@@ -275,8 +275,8 @@ impl Lease {
             // The holder may reach any member, which forwards the request to the leader it knows.
             let leader = self.rng.random_range(0..self.leaders.len());
             self.send(Event::Renew { leader, stamp });
-            // Without an answer, the holder sends the same request again, to any member. Holders
-            // of earlier releases never do.
+            // Without an answer, the holder sends the same request again, to any member. Only
+            // some runs do so, because the promise must also hold without repeats.
             if self.repeats_requests {
                 let leader: usize = self.rng.random_range(0..self.leaders.len());
                 let pause: i64 = self.rng.random_range(0..us(self.timing.call_timeout_ms));

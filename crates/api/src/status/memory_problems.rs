@@ -53,7 +53,7 @@ fn of_counted_swap(
 ) -> Option<Problem> {
     let counted_bytes = node.report.as_ref()?.swap_bytes;
     let why = &memory.no_swap_reason;
-    // Nodes of earlier releases count half of their swap.
+    // Placement counts only a third of the swap, so a small loss is no problem.
     if memory.swap_bytes / 2 < counted_bytes {
         let now = if why.is_empty() {
             format!("it has only {}", size(memory.swap_bytes))

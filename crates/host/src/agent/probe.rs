@@ -164,7 +164,7 @@ pub(crate) async fn open(
                     Step::Failed(failed) => failed.find(&json),
                     _ => None,
                 });
-                // Files of release 0.3.0 have no step `failed`, and rely on this form.
+                // A user's runtime file may have no step `failed`, and rely on this form.
                 let is_usual_refusal: bool = json.get("ok") == Some(&Value::Bool(false))
                     && !steps.iter().any(|step| matches!(step, Step::Failed(_)));
                 let usual: Option<Vec<&Value>> =

@@ -59,7 +59,7 @@ impl Refusal {
         Self { status: if invites { StatusCode::BAD_REQUEST } else { self.status }, ..self }
     }
 
-    /// Forbids a repeat by the status that release 0.4.0 has promised to LangChain for JavaScript.
+    /// Forbids a repeat by 409, because LangChain for JavaScript repeats after each server error.
     pub(super) fn with_langchain_status(self) -> Self {
         let invites_repeat: bool = self.status.is_server_error() && !self.may_repeat;
         Self { status: if invites_repeat { StatusCode::CONFLICT } else { self.status }, ..self }
