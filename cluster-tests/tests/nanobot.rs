@@ -57,6 +57,8 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     assert_eq!(watched.out, "A77\n");
 
     admit_a_stranger(&mut bots)?;
+    // A message that is still in the inbox would wait for the owner after the failover.
+    await_empty_inbox(&bots, &agent(1));
     bots.cluster.ok(&["conversation", "take-over", &agent(1), GUEST]);
 
     // Telegram forgets the message while the model still thinks.
@@ -70,10 +72,7 @@ fn a_turn_survives_its_node_and_a_revoked_token_is_named() -> Result<()> {
     bots.await_answers()?;
     let recalled = bots.cluster.ok(&["agent", "send", &name, "Q72 C1 recall"]);
     assert_eq!(recalled.trim(), "A72 R70 R72");
-    until(30, "an empty inbox", || {
-        let find = ["agent", "exec", "-n", &name, "--", "find", ".nanobot/inbox", "-name", "0*"];
-        bots.cluster.ok(&find).is_empty().then_some(())
-    });
+    await_empty_inbox(&bots, &name);
 
     answer_and_erase(&mut bots, lost)?;
 
@@ -106,6 +105,13 @@ fn the_last_bot_of_the_queue_starts_first_if_a_guest_waits() -> Result<()> {
     assert!(launched(wanted)? < launched(quiet)?, "{log}");
     assert!(log.matches("a guest waits").count() == 1 && !log.contains("1000:"), "{log}");
     Ok(())
+}
+
+fn await_empty_inbox(bots: &Nanobots, name: &str) {
+    until(30, "an empty inbox", || {
+        let find = ["agent", "exec", "-n", name, "--", "find", ".nanobot/inbox", "-name", "0*"];
+        bots.cluster.ok(&find).is_empty().then_some(())
+    });
 }
 
 /// Makes a bot for invited guests, which must say nothing to a stranger before the admission.
