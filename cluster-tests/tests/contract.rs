@@ -17,6 +17,10 @@ script_tests! {
         "cluster-tests/gateways/check-nanobot-libraries",
     nanobot_takes_sms:
         "cluster-tests/gateways/contract nanobot --quick --on sms phones:",
+    slow_nanobot_keeps_the_main_promises:
+        "cluster-tests/gateways/contract nanobot --gate --sample",
+    slow_openclaw_keeps_the_main_promises:
+        "cluster-tests/gateways/contract openclaw --gate --sample",
     slow_nanobot_joins_groups_on_discord:
         "cluster-tests/gateways/contract nanobot --on discord",
     slow_nanobot_joins_groups_on_synapse:

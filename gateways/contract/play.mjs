@@ -24,6 +24,7 @@ const { values: options, positionals: [name, installation, ...wanted] } = parseA
   allowPositionals: true,
   options: {
     quick: { type: "boolean" },
+    gate: { type: "boolean" },
     sample: { type: "boolean" },
     accept: { type: "boolean" },
     crabline: { type: "boolean" },
@@ -49,7 +50,7 @@ function readScenes() {
 }
 
 /** @type {(scene: Table, channel: string) => boolean} */
-function isWanted({ title, only = [], channels, agent, slow, promise, plain, steps }, channel) {
+function isWanted({ title, only = [], channels, agent, slow, gate, promise, plain, steps }, channel) {
   // These channels play only the scenes that name them.
   const isApart = ["signal", "matrix"].includes(channel) || (name === "nanobot" && channel === "discord");
   if (channels ? !channels.includes(channel) : isApart) return false;
@@ -57,7 +58,7 @@ function isWanted({ title, only = [], channels, agent, slow, promise, plain, ste
   if (!only.every((it) => it === name || it === channel)) return false;
   if (agent?.bot !== null && !hasGuests) return false;
   if (options.accept) return Boolean(promise) && !losses.has(`${channel}-channel`);
-  if ((options.quick && slow) || (options.crabline && !plain)) return false;
+  if ((options.quick && slow) || (options.gate && !gate) || (options.crabline && !plain)) return false;
   if (options.without && title.includes(options.without)) return false;
   const isNamed = wanted.length === 0 || wanted.some((it) => title.includes(it));
   return isNamed && (options.on ?? channel) === channel;

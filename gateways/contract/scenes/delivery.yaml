@@ -24,6 +24,7 @@ a turn without an end is a failure:
     - chat: {text: Q1, gets: ~tool calls}
 
 a customer reads only the answer:
+  gate: true
   promise: {by: {nanobot: telegram, openclaw: {by: {telegram: telegram-channel, whatsapp: whatsapp-channel}}}}
   plain: true
   steps:
@@ -31,6 +32,7 @@ a customer reads only the answer:
     - {say: Q1, read: A1}
 
 the service forgets a message only after the copy:
+  gate: true
   promise: {by: {nanobot: inbox, openclaw: {by: {telegram: telegram, whatsapp: whatsapp}}}}
   steps:
     - {hold: copy, traits: {damagedAttempts: 1}, say: Q1, pause_s: 2, service: {unacknowledged: 1}}
@@ -118,6 +120,7 @@ stopped and ignored messages do not wait:
     - {guest: Bo, traits: {group: -19}, say: Q2}
 
 a turn and then its answer outlast the loss of the node:
+  gate: true
   promise: {by: {nanobot: inbox}}
   slow: {by: {openclaw: true}}
   # OpenClaw tells its customers of a resumed turn.
@@ -149,6 +152,7 @@ a stop without a provider leaves the turn to the next process:
     - {model: {text: A1}, start: {}, read: A1}
 
 a stop under load loses no message:
+  gate: true
   slow: true
   steps:
     - each: {of: 4, steps: [{guest: "early {it}", say: "Q{it}"}]}
@@ -190,6 +194,7 @@ stored messages of all formats are resumed:
     - {report: {damaged_file: ~/0.damaged$}, remove: "{home}/.nanobot/inbox/questions/0.damaged"}
 
 a refused login is named:
+  gate: true
   only: [telegram]
   promise: {by: {nanobot: health}}
   slow: {by: {openclaw: true}}

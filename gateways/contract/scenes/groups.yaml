@@ -133,6 +133,7 @@ a second takeover leaves a member's message open, and a block ends one:
     - request: "~act on the open messages of {cy}"
 
 the turns of a group outlast the loss of the node, and so does an erasure:
+  gate: true
   slow: true
   steps:
     - {guest: Ada, traits: {group: -5}, mention: Q1 rowan, read: A1, settle: true}

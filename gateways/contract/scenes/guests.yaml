@@ -1,5 +1,6 @@
 # Guests read only the model's words or the apology, and reach nothing of other people.
 the model gets the persona, the local time and little else:
+  gate: true
   promise: guests
   plain: true
   steps:
@@ -8,6 +9,7 @@ the model gets the persona, the local time and little else:
     - {local_time: true, report: {received: 1, answered: 1}}
 
 tools reach only the skills:
+  gate: true
   only: [telegram]
   promise: guests
   steps:
@@ -28,6 +30,7 @@ the node gets thinking and tools, and a guest gets neither:
     - watch_chat: {text: Q2, gets: '~"reasoning_delta".*I ponder.*"start".*"tool_hint".*"end".*Tea costs 3'}
 
 a command is a text like any other:
+  gate: true
   promise: {by: {telegram: guests}}
   plain: true
   steps:
@@ -55,6 +58,7 @@ the gateway adds nothing to an answer:
           - {model: {text: "{written}"}, say: hi, read: "{shown}"}
 
 each failure of the model is the apology, and three are a problem:
+  gate: true
   promise: {by: {telegram: guests}}
   steps:
     - each:
@@ -89,6 +93,7 @@ a turn without an end is the apology:
     - {model: {calls: {name: read_skill, arguments: {path: .}}, never_ends: true}, say: hi, read: "{apology}"}
 
 a guest has a share of the budget:
+  gate: true
   channels: [telegram, whatsapp, whatsapp_cloud, slack, sms]
   steps:
     - {tiny_share: true, say: Q1, read: A1, settle: true}
@@ -120,6 +125,7 @@ a queued turn is checked, too:
           - {release: model, read: ["{shown}", "{shown}"], settle: true}
 
 the daily limit outlasts a restart, and spares the owner:
+  gate: true
   only: {by: {nanobot: {by: {whatsapp: [telegram]}}}}
   slow: {by: {openclaw: true}}
   steps:

@@ -47,6 +47,7 @@ an edit gets an answer:
     - {edit: Q2 for 6, read: A2, asked: edited.*for 6}
 
 files give their content, or a note:
+  gate: true
   steps:
     - model: {hears: a table for quintuplets}
     - each:
@@ -68,6 +69,7 @@ files give their content, or a note:
     - {owner: {op: erase}, home_lacks: [quintuplets, Twelve buns, OpusHead, ftypmp42]}
 
 a real Whisper hears a spoken sentence:
+  gate: true
   slow: true
   needs: [FLEET_WHISPER]
   steps:

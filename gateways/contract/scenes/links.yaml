@@ -22,6 +22,7 @@ a link holds once its notice is read, and its end leaves no copy:
     - {guest: Ada, owner: {op: erase}, home_lacks: [marzipan]}
 
 both codes outlast the loss of the node, and the notices of UNLINK a crash:
+  gate: true
   slow: true
   channels: [telegram]
   tolerates_repeats: true

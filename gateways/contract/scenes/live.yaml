@@ -4,6 +4,7 @@ all:
   slow: {by: {nanobot: false, openclaw: true}}
 
 each turn has exactly the latest persona and skills:
+  gate: true
   for_each:
     - {audience: everyone, allow: [], writer: Ada, edits: 20}
     - {audience: everyone, allow: [files], writer: Ada, edits: 1}

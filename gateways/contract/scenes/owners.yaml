@@ -36,6 +36,7 @@ a chat through the node is erased with its photo:
     - {keep: [caller, conversations, 0, guest], owner: {op: erase, guest: "{caller}"}, home_lacks: [xylophone, PHOTO]}
 
 a takeover and a block outlast the loss of the node:
+  gate: true
   only: {by: {nanobot: {by: {whatsapp: [telegram]}}}}
   slow: {by: {openclaw: true}}
   steps:
@@ -111,6 +112,7 @@ an owner reads a message once, although its turn has run again:
     - transcript: ["guest: Q1", "owner: Marta here"]
 
 an erasure takes all of one guest, and nothing of another:
+  gate: true
   agent: &invited {bot: {audience: invited}}
   slow: {by: {openclaw: true}}
   steps:
@@ -132,6 +134,7 @@ an erasure takes all of one guest, and nothing of another:
     - {say: Q5, read: A5, request_lacks: quixotry, settle: true, home_lacks: [quixotry], owner: {op: erase}}
 
 an older HOME loses an erased guest before the first turn:
+  gate: true
   slow: {by: {openclaw: true}}
   ends_unsettled: true
   steps:

@@ -42,6 +42,7 @@ the model gets what a message points at:
           - {send: "{content}", read: Good day!, request: "~{words}"}
 
 reasoning never reaches a guest:
+  gate: true
   steps:
     - {model: {text: Our lowest is 60.</think>It costs 80.}, say: Q1, read: It costs 80.}
     - {model: {text: It costs 90.<think>Our lowest is 60.}, say: Q2, read: It costs 90.}

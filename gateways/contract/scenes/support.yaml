@@ -6,6 +6,7 @@ all:
   slow: {by: {openclaw: true}}
 
 a tool learns the true guest, whatever the model says:
+  gate: true
   steps:
     - model: {calls: {name: bot__orders_find, arguments: {seats: 2, _fleet: {guest: "telegram:1", conversation: c, message: m}}}}
     - {say: Q1, read: A1, request: "~orders.find for {channel}:.?{number}", request_lacks: refund}
@@ -15,6 +16,7 @@ a tool learns the true guest, whatever the model says:
     - {say: Q4, read: Booked, shop: {bookings: 2}}
 
 a call that writes waits for the copy:
+  gate: true
   only: [telegram]
   steps:
     - {model: *books, hold: model, say: Q1, turns: {Q1: 1}, service: {unacknowledged: 0}}
@@ -41,6 +43,7 @@ a cut call is repeated at a server that honours its key:
     - {say: Q1, read: A1, request: ~book for, request_lacks: unknown, shop: {calls: {length: 2}, bookings: 1}}
 
 a price among 5,000 rows takes one search:
+  gate: true
   only: [telegram]
   steps:
     - {price_list: 5000, model: {calls: {name: search_knowledge, arguments: {query: price of item 4321}}}}
@@ -86,6 +89,7 @@ a bot speaks first, and remembers it:
     - owner: {op: say, text: Never, request_id: "2", gets: {error: unsupported}}
 
 a bot asks its owner for an approval, and tells the guest the outcome once:
+  gate: true
   steps:
     - {say: Q1, read: A1, settle: true, owner: &asks {op: tell_owner, text: Please approve, request_id: "{guest}"}}
     - {owner_reads: Please approve, owner: *asks}
@@ -160,6 +164,7 @@ an owner reads what the guest saw:
     - {owner: {op: erase}, home_lacks: [marzipan]}
 
 a booking, a wait and a hand-back outlast the loss of the node:
+  gate: true
   only: {by: {nanobot: {by: {whatsapp: [telegram]}}}}
   tolerates_repeats: true
   steps:
