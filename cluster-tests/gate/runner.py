@@ -2,11 +2,14 @@
 
 import os
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 MACHINES: str = "cluster-tests/machines/run"
-# The shapes of one turn run side by side. Three emulated machines need both cores.
-TURNS: list[list[str]] = [["one", "debian-13"], ["three"], ["disks"]]
+# The longest shapes begin first, so that no core idles at the end.
+SHAPES: list[str] = ["three", "one", "debian-13", "disks"]
+# A shape needs about one core, because its steps work on one machine at a time.
+SHAPES_AT_ONCE: int = 2
 
 
 def nextest(verb: str) -> list[str]:
@@ -22,27 +25,20 @@ def list_tests() -> list[str]:
     return [line.split()[-1] for line in listed.splitlines()] + steps
 
 
-def wait_for(processes: list[subprocess.Popen[bytes]]) -> None:
+def run_to_its_end(command: list[str]) -> None:
+    # Ctrl-C reaches the command too, which needs time to remove its clusters and machines.
+    process: subprocess.Popen[bytes] = subprocess.Popen(command)
     try:
-        for process in processes:
-            process.wait()
+        process.wait()
     finally:
-        # Ctrl-C reaches the processes too, and they need time to remove their clusters and machines.
-        for process in processes:
-            process.wait()
+        process.wait()
 
 
-def run_steps(tests: list[str], reports: Path) -> None:
-    """Boots each shape once."""
-    for turn in TURNS:
-        processes: list[subprocess.Popen[bytes]] = []
-        for shape in turn:
-            steps: list[str] = [test.split("::")[2] for test in tests if test.split("::")[1] == shape]
-            if steps:
-                logged: str = f'"$@" 2>&1 | tee -i "$0" | (trap "" INT; sed -u -n -E "s/^(==>|error:)/{shape}: &/p")'
-                log: Path = reports / f"{shape}.log"
-                processes.append(subprocess.Popen(["sh", "-c", logged, log, MACHINES, "--shape", shape, *steps]))
-        wait_for(processes)
+def run_shape(shape: str, tests: list[str], reports: Path) -> None:
+    """Boots the shape once, for all its steps among the tests."""
+    if steps := [test.split("::")[2] for test in tests if test.split("::")[1] == shape]:
+        logged: str = f'"$@" 2>&1 | tee -i "$0" | (trap "" INT; sed -u -n -E "s/^(==>|error:)/{shape}: &/p")'
+        run_to_its_end(["sh", "-c", logged, str(reports / f"{shape}.log"), MACHINES, "--shape", shape, *steps])
 
 
 def run_tests(tests: list[str], reports: Path) -> None:
@@ -51,8 +47,10 @@ def run_tests(tests: list[str], reports: Path) -> None:
     steps: list[str] = [test for test in tests if test.startswith("machines::") and test.count("::") == 2]
     if others := [test for test in tests if test not in steps]:
         timed: str = f"target.'cfg(unix)'.runner = ['{os.environ['CARGO_TARGET_DIR']}/debug/timed']"
-        wait_for([subprocess.Popen([*nextest("run"), "--config", timed, "--", "--exact", *others])])
-    run_steps(steps, reports)
+        run_to_its_end([*nextest("run"), "--config", timed, "--", "--exact", *others])
+    with ThreadPoolExecutor(SHAPES_AT_ONCE) as pool:
+        # After Ctrl-C, `map` begins no further shape.
+        list(pool.map(lambda shape: run_shape(shape, steps, reports), SHAPES))
 
 
 def list_failures(tests: list[str], reports: Path) -> list[str]:
