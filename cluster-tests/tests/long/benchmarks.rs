@@ -32,8 +32,7 @@ macro_rules! tiny_runs {
 }
 
 tiny_runs! {
-    throughput failover node_lost density nanobots resting hosting chats commits interfaces nomad
-    neighbours crowd compare
+    node_lost density nanobots resting commits interfaces nomad neighbours crowd compare
 }
 
 #[test]
@@ -52,8 +51,8 @@ fn a_failed_init_or_join_ends_the_benchmark_with_its_reason() {
         let refusal = format!("[ $1 != {step} ] || {{ echo no room >&2; exit 1; }}");
         fs::write(&program, format!("#!/bin/sh\n{refusal}\nexec {:?} \"$@\"\n", binary())).unwrap();
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
-        let (is_ok, text) =
-            bench(&["--tiny", "throughput", "--programs", folder.path().to_str().unwrap()]);
+        let programs: &str = folder.path().to_str().unwrap();
+        let (is_ok, text) = bench(&["--tiny", "compare", "--rows=creates", "--programs", programs]);
         assert!(!is_ok && text.contains(&format!("{step}` failed: no room")), "{text}");
     }
 }

@@ -1,7 +1,6 @@
 //! Measures chats over HTTP that write to HOME, so that each answer waits for the keeper.
 
 use std::{
-    path::Path,
     thread,
     time::{Duration, Instant},
 };
@@ -12,7 +11,6 @@ use cluster_tests::Cluster;
 use crate::{
     app::{self, AGENTS, App},
     comparison::Row,
-    hosting::compare,
     median,
     scale::Scale,
 };
@@ -48,13 +46,8 @@ fn load(cluster: &Cluster, app: &App, clients: u32, seconds: u64) -> Result<[Row
     ])
 }
 
-pub(crate) fn run(binary: &Path, earlier: Option<&Path>, seconds: u64, scale: Scale) -> Result<()> {
-    println!("\nacknowledged chats that append to a file, each on a new TLS connection\n");
-    compare(binary, earlier, |hosts| measure(hosts, seconds, scale))
-}
-
-pub(crate) fn measure(hosts: Cluster, seconds: u64, scale: Scale) -> Result<Vec<Row>> {
-    let (cluster, tls) = app::start(hosts, &["/bin/sh", "-c", "exec tee -a ~/memory"])?;
+pub(crate) fn measure(seconds: u64, scale: Scale) -> Result<Vec<Row>> {
+    let (cluster, tls) = app::start(Cluster::hosts(3), &["/bin/sh", "-c", "exec tee -a ~/memory"])?;
     let app = App::new(&cluster, tls, 1, "caller")?;
     // The first chat with an agent creates its file.
     load(&cluster, &app, AGENTS, 1)?;

@@ -8,12 +8,10 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use cluster_tests::Cluster;
 use tokio::runtime::Runtime;
 
 use crate::{
-    Args, builds::Build, chats, etcd_puts, fleet, hosting, load, median, nanobots, scale::Scale,
-    tls::Tls,
+    Args, builds::Build, chats, etcd, fleet, hosting, load, median, nanobots, scale::Scale,
 };
 
 /// The name of a figure, and its value.
@@ -34,9 +32,9 @@ async fn creates(binary: &Path, seconds: u64, scale: Scale) -> Result<Vec<Row>> 
     for clients in scale.pick(vec![64, 256], vec![2]) {
         let cluster = fleet::Cluster::start(binary).await?;
         let api = cluster.leader().await?;
-        let rate = load::run(clients, seconds, |client| api.writer(client)).await?.rate;
+        let rate = load::rate(clients, seconds, |client| api.writer(client)).await?;
         drop(cluster);
-        let of_etcd = etcd_puts(clients, seconds, Some(Tls::new()?)).await?.rate;
+        let of_etcd = etcd::puts_a_second(clients, seconds).await?;
         rows.push((format!("{clients} clients: creates a second"), rate));
         rows.push((format!("{clients} clients: times etcd with TLS"), rate / of_etcd));
     }
@@ -44,18 +42,13 @@ async fn creates(binary: &Path, seconds: u64, scale: Scale) -> Result<Vec<Row>> 
 }
 
 /// Measures one group with one build, and prints the rows as JSON.
-pub(crate) fn print_turn(
-    group: Group,
-    binary: &Path,
-    args: &Args,
-    runtime: &Runtime,
-) -> Result<()> {
+pub(crate) fn print_turn(group: Group, binary: &Path, args: &Args) -> Result<()> {
     cluster_tests::use_binary(binary);
     let scale = args.scale();
     let rows = match group {
-        Group::Creates => runtime.block_on(creates(binary, args.seconds, scale)),
-        Group::Hosting => hosting::measure(Cluster::hosts(3), scale, scale.pick(4, 30)),
-        Group::Chats => chats::measure(Cluster::hosts(3), args.seconds, scale),
+        Group::Creates => Runtime::new()?.block_on(creates(binary, args.seconds, scale)),
+        Group::Hosting => hosting::measure(scale, scale.pick(4, 30)),
+        Group::Chats => chats::measure(args.seconds, scale),
         Group::Nanobot => nanobots::measure_failover("nanobot", scale.pick(2, 1)),
         Group::Openclaw => nanobots::measure_failover("openclaw", 1),
     };

@@ -1,4 +1,4 @@
-//! A three-node etcd cluster on loopback, from the distribution's package, with default settings.
+//! A three-node etcd cluster on loopback, from the distribution's package, with mutual TLS.
 
 use std::{
     process::{Child, Command, Stdio},
@@ -13,7 +13,11 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{fleet::until, load::Write, tls::Tls};
+use crate::{
+    fleet::until,
+    load::{self, Write},
+    tls::Tls,
+};
 
 const NODES: u16 = 3;
 const CONNECTIONS: usize = 8;
@@ -61,81 +65,73 @@ where
     Ok(grpc.unary(tonic::Request::new(request), path, codec).await?.into_inner())
 }
 
-pub(crate) struct Cluster {
+/// Starts a new cluster, and returns how many puts a second its leader answers.
+pub(crate) async fn puts_a_second(clients: usize, seconds: u64) -> Result<f64> {
+    let cluster = Cluster::start()?;
+    let leader: u16 = cluster.leader().await.context("the etcd cluster")?;
+    let channels: Vec<Channel> =
+        (0..CONNECTIONS).map(|_| cluster.channel(leader)).collect::<Result<_>>()?;
+    let writer = |client: usize| Writer { client, channel: channels[client % CONNECTIONS].clone() };
+    load::rate(clients, seconds, writer).await
+}
+
+struct Cluster {
     dir: TempDir,
-    /// Certificates for mutual TLS. Without them, all connections are plain.
-    tls: Option<Tls>,
-    members: Vec<Option<Child>>,
+    tls: Tls,
+    members: Vec<Child>,
 }
 
-pub(crate) struct Api {
-    channels: Vec<Channel>,
+fn client_url(node: u16) -> String {
+    format!("https://127.0.0.1:{}", 7_600 + node * 10)
 }
 
-fn port(node: u16) -> u16 {
-    7_600 + node * 10
+fn peer_url(node: u16) -> String {
+    format!("https://127.0.0.1:{}", 7_601 + node * 10)
 }
 
 impl Cluster {
-    pub(crate) async fn start(tls: Option<Tls>) -> Result<Self> {
+    fn start() -> Result<Self> {
         let mut cluster =
-            Self { dir: crate::temporary_folder()?, tls, members: vec![None, None, None] };
-        for node in cluster.nodes() {
-            cluster.spawn(node, "new")?;
+            Self { dir: crate::temporary_folder()?, tls: Tls::new()?, members: Vec::new() };
+        for node in 0..NODES {
+            cluster.spawn(node)?;
         }
-        cluster.leader_node().await?;
         Ok(cluster)
     }
 
-    fn url(&self, port: u16) -> String {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        format!("{scheme}://127.0.0.1:{port}")
-    }
-
     fn channel(&self, node: u16) -> Result<Channel> {
-        let mut endpoint = Endpoint::from_shared(self.url(port(node)))?.tcp_nodelay(true);
-        if let Some(tls) = &self.tls {
-            endpoint = endpoint.tls_config(tls.client())?;
-        }
-        Ok(endpoint.connect_lazy())
+        let endpoint = Endpoint::from_shared(client_url(node))?.tcp_nodelay(true);
+        Ok(endpoint.tls_config(self.tls.client())?.connect_lazy())
     }
 
-    fn spawn(&mut self, node: u16, state: &str) -> Result<()> {
-        let peer = |n: u16| self.url(port(n) + 1);
-        let client = self.url(port(node));
-        let members: Vec<String> = self.nodes().map(|n| format!("m{n}={}", peer(n))).collect();
+    fn spawn(&mut self, node: u16) -> Result<()> {
+        let (client, peer) = (client_url(node), peer_url(node));
+        let members: Vec<String> = (0..NODES).map(|n| format!("m{n}={}", peer_url(n))).collect();
         let data = self.dir.path().join(format!("m{node}"));
         let mut command = Command::new("etcd");
-        if let Some(tls) = &self.tls {
-            command.args(["--client-cert-auth", "--peer-client-cert-auth"]);
-            for kind in ["", "peer-"] {
-                command.arg(format!("--{kind}trusted-ca-file")).arg(tls.file("ca.pem"));
-                command.arg(format!("--{kind}cert-file")).arg(tls.file("cert.pem"));
-                command.arg(format!("--{kind}key-file")).arg(tls.file("key.pem"));
-            }
+        command.args(["--client-cert-auth", "--peer-client-cert-auth"]);
+        for kind in ["", "peer-"] {
+            command.arg(format!("--{kind}trusted-ca-file")).arg(self.tls.file("ca.pem"));
+            command.arg(format!("--{kind}cert-file")).arg(self.tls.file("cert.pem"));
+            command.arg(format!("--{kind}key-file")).arg(self.tls.file("key.pem"));
         }
         let child = command
             .args(["--name", &format!("m{node}"), "--log-level", "error", "--logger", "zap"])
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer(node)])
-            .args(["--initial-advertise-peer-urls", &peer(node)])
-            .args(["--initial-cluster", &members.join(","), "--initial-cluster-state", state])
+            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+            .args(["--initial-cluster", &members.join(",")])
             .arg("--data-dir")
             .arg(data)
             .stderr(Stdio::null())
             .spawn()
             .context("cannot start etcd: run apt-get install etcd-server")?;
-        self.members[usize::from(node)] = Some(child);
+        self.members.push(child);
         Ok(())
     }
 
-    pub(crate) fn nodes(&self) -> std::ops::Range<u16> {
-        0..NODES
-    }
-
-    pub(crate) async fn leader_node(&self) -> Result<u16> {
+    async fn leader(&self) -> Result<u16> {
         until(|| async {
-            for node in self.nodes().filter(|n| self.members[usize::from(*n)].is_some()) {
+            for node in 0..NODES {
                 let path = "/etcdserverpb.Maintenance/Status";
                 let answer = call::<_, StatusResponse>(self.channel(node)?, path, Opaque {});
                 let answer = tokio::time::timeout(Duration::from_millis(500), answer).await;
@@ -149,59 +145,28 @@ impl Cluster {
         })
         .await
     }
-
-    pub(crate) async fn leader(&self) -> Result<Api> {
-        self.api(self.leader_node().await?)
-    }
-
-    pub(crate) fn api(&self, node: u16) -> Result<Api> {
-        Ok(Api { channels: (0..CONNECTIONS).map(|_| self.channel(node)).collect::<Result<_>>()? })
-    }
-
-    pub(crate) fn kill(&mut self, node: u16) -> Result<()> {
-        if let Some(mut member) = self.members[usize::from(node)].take() {
-            member.kill()?;
-            member.wait()?;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn restart(&mut self, node: u16) -> Result<()> {
-        self.spawn(node, "existing")
-    }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for node in self.nodes() {
+        for member in &mut self.members {
             // The member may have ended already, so ignore the error.
-            let _ = self.kill(node);
+            let _ = member.kill().and_then(|()| member.wait());
         }
     }
 }
 
-impl Api {
-    pub(crate) fn writer(&self, client: usize) -> Writer {
-        Writer { client, channel: self.channels[client % self.channels.len()].clone() }
-    }
-}
-
 /// A client that puts values under new keys.
-#[derive(Clone)]
-pub(crate) struct Writer {
+struct Writer {
     client: usize,
     channel: Channel,
 }
 
-impl Writer {
-    pub(crate) async fn put(&self, key: String) -> Result<(), Status> {
-        let request = PutRequest { key: key.into_bytes(), value: vec![b'v'; VALUE_BYTES] };
-        call::<_, Opaque>(self.channel.clone(), "/etcdserverpb.KV/Put", request).await.map(drop)
-    }
-}
-
 impl Write for Writer {
     async fn write(&mut self, number: u64) -> Result<()> {
-        Ok(self.put(format!("c{}-{number}", self.client)).await?)
+        let key: String = format!("c{}-{number}", self.client);
+        let request = PutRequest { key: key.into_bytes(), value: vec![b'v'; VALUE_BYTES] };
+        call::<_, Opaque>(self.channel.clone(), "/etcdserverpb.KV/Put", request).await?;
+        Ok(())
     }
 }

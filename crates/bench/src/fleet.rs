@@ -32,13 +32,12 @@ const CONNECTIONS: usize = 8;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Cluster {
-    binary: PathBuf,
-    daemons: Vec<Option<Daemon>>,
+    _daemons: Vec<Daemon>,
     /// Keeps the guards running.
     _guards: Vec<Keeper>,
     identity: Identity,
     /// Comes last, so that the processes end before their files are removed.
-    dir: TempDir,
+    _dir: TempDir,
 }
 
 /// A daemon that is killed when this value is dropped, also after a failed start of its cluster.
@@ -71,11 +70,11 @@ impl Cluster {
         let at = Place { binary, dir: dir.path(), context: &context };
         let mut daemons = Vec::new();
         for node in 0..NODES {
-            daemons.push(Some(at.add(node, &mut guards).await?));
+            daemons.push(at.add(node, &mut guards).await?);
         }
         let stored = Context::load(&context)?;
         let identity = stored.identity(&context)?;
-        let cluster = Self { binary: binary.to_owned(), daemons, _guards: guards, identity, dir };
+        let cluster = Self { _daemons: daemons, _guards: guards, identity, _dir: dir };
         let (all, first) = (usize::from(NODES), cluster.channel(0)?);
         until(|| async { Ok(cluster.voters(&first).await.filter(|n| *n == all)) }).await?;
         let leader = cluster.leader().await?;
@@ -99,7 +98,7 @@ impl Cluster {
     /// Returns the position of the leader.
     pub(crate) async fn leader_node(&self) -> Result<u16> {
         until(|| async {
-            for node in self.nodes().filter(|n| self.daemons[usize::from(*n)].is_some()) {
+            for node in 0..NODES {
                 let channel = self.channel(node)?;
                 let status = tokio::time::timeout(STATUS_TIMEOUT, status(&channel)).await;
                 let Ok(Ok(status)) = status else { continue };
@@ -115,31 +114,9 @@ impl Cluster {
 
     /// Returns connections to the leader.
     pub(crate) async fn leader(&self) -> Result<Api> {
-        self.api(self.leader_node().await?)
-    }
-
-    /// Returns connections to a node.
-    pub(crate) fn api(&self, node: u16) -> Result<Api> {
+        let node: u16 = self.leader_node().await?;
         let channels = (0..CONNECTIONS).map(|_| self.channel(node)).collect::<Result<_>>()?;
         Ok(Api { channels })
-    }
-
-    pub(crate) fn nodes(&self) -> std::ops::Range<u16> {
-        0..u16::try_from(self.daemons.len()).expect("a few")
-    }
-
-    pub(crate) fn kill(&mut self, node: u16) -> Result<()> {
-        if let Some(mut daemon) = self.daemons[usize::from(node)].take() {
-            daemon.0.kill()?;
-            daemon.0.wait()?;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn restart(&mut self, node: u16) -> Result<()> {
-        let daemon = spawn(&self.binary, self.dir.path(), node)?;
-        self.daemons[usize::from(node)] = Some(daemon);
-        Ok(())
     }
 }
 
@@ -254,15 +231,13 @@ impl Api {
 }
 
 /// A client that creates agents, which are placed but not started.
-#[derive(Clone)]
 pub(crate) struct Writer {
     client: usize,
     api: AgentServiceClient<Channel>,
 }
 
-impl Writer {
-    /// Creates an agent. The name must be new.
-    pub(crate) async fn create(&mut self, name: String) -> Result<(), tonic::Status> {
+impl Write for Writer {
+    async fn write(&mut self, number: u64) -> Result<()> {
         let spec = AgentSpec {
             runtime: "exec".into(),
             command: vec!["/bin/true".into()],
@@ -276,7 +251,7 @@ impl Writer {
         };
         let request = CreateAgentRequest {
             parent: "fleets/bench".into(),
-            agent_id: name,
+            agent_id: format!("c{}-{number}", self.client),
             agent: Some(Box::new(agent)),
             // Allow more agents than would survive the loss of a node, because admission is not
             // measured here.
@@ -284,15 +259,7 @@ impl Writer {
             ..CreateAgentRequest::default()
         };
         let agent = self.api.create_agent(request).await?.into_inner().agent.unwrap_or_default();
-        if agent.placement.is_none() {
-            return Err(tonic::Status::internal(agent.state_message));
-        }
+        ensure!(agent.placement.is_some(), "{}", agent.state_message);
         Ok(())
-    }
-}
-
-impl Write for Writer {
-    async fn write(&mut self, number: u64) -> Result<()> {
-        Ok(self.create(format!("c{}-{number}", self.client)).await?)
     }
 }

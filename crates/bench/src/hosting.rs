@@ -2,12 +2,11 @@
 //! agent is ready and has a copy.
 
 use std::{
-    path::Path,
     thread,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use cluster_tests::{Cluster, api};
 use fleet_proto::v1::{
     Agent, AgentSpec, BatchCreateAgentsRequest, CreateAgentRequest, CreateFleetRequest,
@@ -50,31 +49,6 @@ pub(crate) fn load(daemons: &[u32], time: Duration) -> Result<f64> {
     let (before, began) = (used()?, Instant::now());
     thread::sleep(time);
     Ok((used()? - before).div_duration_f64(began.elapsed()) * 100.0)
-}
-
-/// Prints what `measure` finds on three new hosts with these programs, and with the `earlier` ones.
-pub(crate) fn compare(
-    binary: &Path,
-    earlier: Option<&Path>,
-    measure: impl Fn(Cluster) -> Result<Vec<Row>>,
-) -> Result<()> {
-    cluster_tests::use_binary(binary);
-    let measure_earlier = |folder: &Path| {
-        let program = folder.join("fleet-cluster");
-        ensure!(program.exists(), "--earlier: {} has no fleet-cluster", folder.display());
-        let mut hosts = Cluster::hosts(NODES);
-        (1..=NODES).for_each(|number| hosts.install(number, &program));
-        measure(hosts).context("the earlier programs")
-    };
-    let earlier_rows = earlier.map(measure_earlier).transpose()?.unwrap_or_default();
-    println!("| figure | these programs | earlier programs | ratio |\n|---|---|---|---|");
-    for (index, (name, value)) in measure(Cluster::hosts(NODES))?.into_iter().enumerate() {
-        match earlier_rows.get(index) {
-            Some((_, was)) => println!("| {name} | {value:.1} | {was:.1} | {:.2} |", value / was),
-            None => println!("| {name} | {value:.1} | | |"),
-        }
-    }
-    Ok(())
 }
 
 fn sleeper(number: usize) -> CreateAgentRequest {
@@ -140,9 +114,9 @@ async fn sustained_rate(cluster: &Cluster, time: Duration, per_fleet: usize) -> 
 }
 
 /// Measures for the usual times, divided by `haste`.
-pub(crate) fn measure(hosts: Cluster, scale: Scale, haste: u32) -> Result<Vec<Row>> {
+pub(crate) fn measure(scale: Scale, haste: u32) -> Result<Vec<Row>> {
     let agents = scale.pick(AGENTS, 3);
-    let mut cluster = hosts.form(NODES, "default");
+    let mut cluster = Cluster::formed(NODES, "default");
     let daemons: Vec<u32> = (1..=NODES).map(|number| cluster.daemon_pid(number)).collect();
     let idle_load = |time: Duration| {
         thread::sleep(SETTLING / haste);
@@ -161,9 +135,4 @@ pub(crate) fn measure(hosts: Cluster, scale: Scale, haste: u32) -> Result<Vec<Ro
         (format!("{agents} agents ready and copied, s"), created),
         (format!("further agents ready and copied a second, over {} s", time.as_secs()), rate),
     ])
-}
-
-pub(crate) fn run(binary: &Path, earlier: Option<&Path>, scale: Scale) -> Result<()> {
-    println!("\nthree voters with running agents and copies\n");
-    compare(binary, earlier, |hosts| measure(hosts, scale, scale.pick(1, 30)))
 }

@@ -13,7 +13,6 @@ mod costs;
 mod crowd;
 mod density;
 mod etcd;
-mod failover;
 mod fleet;
 mod gateways;
 mod hosting;
@@ -33,17 +32,12 @@ use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
 use fleet_types::LeaseProfile;
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
 
 use crate::scale::Scale;
 
 /// A benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum What {
-    /// Agents created and placed per second, compared with etcd puts per second
-    Throughput,
-    /// Time from the death of the leader to the next acknowledged write, compared with etcd
-    Failover,
     /// Time from the death of a node to the start of its agents on other nodes
     NodeLost,
     /// Memory, processor time, writes and answers of real gateways that doze and sleep
@@ -52,10 +46,6 @@ enum What {
     Nanobots,
     /// Memory, answers and idle cost of real nanobots that stop when idle
     Resting,
-    /// Idle cost of three nodes, and running agents created until they are ready and copied
-    Hosting,
-    /// Chats a second whose answers wait for the copy of HOME
-    Chats,
     /// Commits and reads of PostgreSQL that wait for the copy, against its synchronous standby
     Commits,
     /// Times of the command line, gRPC, JSON and the page, by the number of agents
@@ -79,7 +69,7 @@ struct Args {
     /// Folder with the programs to measure [default: those of the packages]
     #[arg(long, env = "FLEET_BIN_DIR", value_name = "FOLDER")]
     programs: PathBuf,
-    /// Folder with the programs of an earlier release; for compare, better with its packages
+    /// Folder with the packages of an earlier release, or with its programs, for compare
     #[arg(long, value_name = "FOLDER")]
     earlier: Option<PathBuf>,
     /// Rows of compare
@@ -90,18 +80,14 @@ struct Args {
     /// Use tiny sizes and check no goal for time or memory, to see that the benchmarks work
     #[arg(long)]
     tiny: bool,
-    /// Duration of the load for each number of clients, in seconds
+    /// Duration of each load in compare and commits, in seconds
     #[arg(long, default_value_t = 3, default_value_if("tiny", "true", "1"))]
     seconds: u64,
-    /// Numbers of concurrent clients
-    #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
-    #[arg(default_value_if("tiny", "true", "2"))]
-    clients: Vec<usize>,
-    /// Repetitions of compare, throughput, commits and resting; medians count
+    /// Repetitions of compare, commits and resting; medians count
     #[arg(long, default_value_t = 3, default_value_if("tiny", "true", "1"))]
     turns: usize,
-    /// Number of kills for failover; node-lost makes two fewer
-    #[arg(long, default_value_t = 12, default_value_if("tiny", "true", "1"))]
+    /// Number of kills for node-lost
+    #[arg(long, default_value_t = 10, default_value_if("tiny", "true", "1"))]
     kills: u32,
     /// Lease profiles for node-lost
     #[arg(long, value_delimiter = ',', default_values_t = [LeaseProfile::Default])]
@@ -155,16 +141,15 @@ fn main() -> Result<()> {
         args.programs.join("fleet-cluster").canonicalize().with_context(missing)?;
     let mut what =
         if args.what.is_empty() { What::value_variants().to_vec() } else { args.what.clone() };
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     if let Some(group) = args.one_turn {
-        return comparison::print_turn(group, &binary, &args, &runtime);
+        return comparison::print_turn(group, &binary, &args);
     }
     if args.what.is_empty() && args.earlier.is_none() {
         what.retain(|it| *it != What::Compare);
     }
     let mut failed: Vec<What> = Vec::new();
     for what in what {
-        if let Err(error) = run(what, &binary, &args, &runtime) {
+        if let Err(error) = run(what, &binary, &args) {
             eprintln!("Error: {error:#}");
             failed.push(what);
         }
@@ -173,11 +158,9 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> {
+fn run(what: What, binary: &Path, args: &Args) -> Result<()> {
     let scale: Scale = args.scale();
     match what {
-        What::Throughput => runtime.block_on(throughput(binary, args))?,
-        What::Failover => runtime.block_on(failover::run(binary, args.kills))?,
         What::Density => {
             let Args { gateways, memory_mib, rounds, heartbeats: has_heartbeats, .. } = *args;
             let minutes = args.minutes;
@@ -188,58 +171,15 @@ fn run(what: What, binary: &Path, args: &Args, runtime: &Runtime) -> Result<()> 
         }
         What::Nanobots => nanobots::run(binary, args)?,
         What::Resting => resting::run(binary, &args.resting, args.turns, scale)?,
-        What::Hosting => hosting::run(binary, args.earlier.as_deref(), scale)?,
-        What::Chats => chats::run(binary, args.earlier.as_deref(), args.seconds, scale)?,
         What::Commits => commits::run(binary, args)?,
         What::Interfaces => interfaces::run(binary, &args.agents, scale)?,
         What::Nomad => nomad::run(binary, &args.nomad, scale)?,
         What::Neighbours => neighbours::run(binary, scale)?,
         What::Crowd => crowd::run(binary, scale)?,
         What::Compare => comparison::run(args)?,
-        What::NodeLost => {
-            node_lost::run(binary, args.kills.saturating_sub(2).max(1), &args.profiles, scale)?;
-        }
+        What::NodeLost => node_lost::run(binary, args.kills, &args.profiles, scale)?,
     }
     Ok(())
-}
-
-async fn throughput(binary: &Path, args: &Args) -> Result<()> {
-    let &Args { seconds, turns, .. } = args;
-    println!(
-        "\ncreate-and-place against etcd puts of 256 bytes; fsync on, mutual TLS but where plain; \
-         medians of {turns}\n"
-    );
-    println!(
-        "| clients | fleet-cluster /s | p50 ms | p99 ms | etcd /s | p50 ms | p99 ms | ratio \
-         | plain etcd /s | p50 ms | p99 ms | ratio |"
-    );
-    println!("|---|---|---|---|---|---|---|---|---|---|---|---|");
-    for &clients in &args.clients {
-        let (mut ours, mut etcd, mut plain) = (Vec::new(), Vec::new(), Vec::new());
-        for _ in 0..turns {
-            let cluster = fleet::Cluster::start(binary).await.context("our cluster")?;
-            let client = cluster.leader().await?;
-            ours.push(load::run(clients, seconds, |k| client.writer(k)).await?);
-            drop(cluster);
-            etcd.push(etcd_puts(clients, seconds, Some(tls::Tls::new()?)).await?);
-            plain.push(etcd_puts(clients, seconds, None).await?);
-        }
-        print!("| {clients} | {}", load::median(&ours));
-        for other in [etcd, plain] {
-            // Compare measurements that were made one after the other, because the speed of the
-            // machine changes over time.
-            let ratios = ours.iter().zip(&other).map(|(ours, other)| ours.rate / other.rate);
-            print!(" | {} | {:.2}", load::median(&other), median(ratios.collect()));
-        }
-        println!(" |");
-    }
-    Ok(())
-}
-
-async fn etcd_puts(clients: usize, seconds: u64, tls: Option<tls::Tls>) -> Result<load::Figures> {
-    let cluster = etcd::Cluster::start(tls).await.context("the etcd cluster")?;
-    let client = cluster.leader().await?;
-    load::run(clients, seconds, |k| client.writer(k)).await
 }
 
 /// Creates a temporary folder in `TMPDIR` or `/var/tmp`.
