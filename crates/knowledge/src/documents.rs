@@ -14,6 +14,8 @@ use crate::{
     word,
 };
 
+const NO_TEXT: &str = "is no text, or UTF-16 without a byte order mark: give it the ending of its \
+                       format, or save it as UTF-8";
 /// Fewer letters beyond ASCII make the guess of an encoding unreliable.
 const TELLING_LETTERS_MIN: usize = 12;
 
@@ -28,7 +30,7 @@ fn is_encoding_in_doubt(bytes: &[u8]) -> bool {
 pub(crate) fn read(name: &str, bytes: &[u8]) -> Result<Document> {
     ensure!(!bytes.is_empty(), "is empty: save it again");
     let mut document = Document::default();
-    let text = || decode_any(bytes).context("is no text: give it the ending of its format");
+    let text = || decode_any(bytes).context(NO_TEXT);
     match name.rsplit_once('.').unwrap_or_default().1.to_lowercase().as_str() {
         _ if bytes.starts_with(b"%PDF-") => pdf::add(&mut document, bytes),
         "pdf" => pdf::add(&mut document, bytes),

@@ -96,6 +96,7 @@ fn a_refused_file_leaves_the_earlier_one() {
         ("menu.pdf", Vec::new(), "empty"),
         ("menu.pdf", sample("prices.pdf")[..200].into(), "damaged"),
         ("menu.csv", sample("prices.xlsx"), "no text"),
+        ("menu.csv", "Tea;3".encode_utf16().flat_map(u16::to_le_bytes).collect(), "as UTF-8"),
         ("menu.docx", b"Tea".into(), "no DOCX"),
         ("menu.jpg", b"Tea".into(), "unknown format"),
     ] {

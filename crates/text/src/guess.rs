@@ -1,7 +1,7 @@
 //! Decodes texts for a model, whose encoding nobody states.
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 
 /// Number of bytes that tell an encoding.
 const SAMPLE_BYTES: usize = 64 << 10;
@@ -9,13 +9,6 @@ const SAMPLE_BYTES: usize = 64 << 10;
 const LETTERS_MIN: usize = 8;
 
 fn encoding_of(bytes: &[u8]) -> &'static Encoding {
-    let zeros = |first| {
-        bytes.iter().take(SAMPLE_BYTES).skip(first).step_by(2).filter(|it| **it == 0).count()
-    };
-    // Some exports end a text with a zero, so a few of them are no sign of UTF-16.
-    if 20 * zeros(0).abs_diff(zeros(1)) > bytes.len().min(SAMPLE_BYTES) {
-        return if zeros(0) > zeros(1) { UTF_16BE } else { UTF_16LE };
-    }
     if str::from_utf8(bytes).is_ok() {
         return UTF_8;
     }

@@ -2,6 +2,8 @@
 
 use std::{fs::File, io::Read, path::Path};
 
+use encoding_rs::UTF_8;
+
 use crate::error::{Fault, TextError};
 
 /// A text, with the name that error messages use for it.
@@ -13,38 +15,26 @@ pub struct Text {
     pub text: String,
 }
 
-/// Decodes bytes as UTF-16.
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    String::from_utf16(&units).ok().filter(|_| rest.is_empty())
-}
-
-/// Decodes the characters of a file. Some Windows programs write UTF-16, most of them with a byte
-/// order mark.
-fn decode(bytes: Vec<u8>) -> Result<String, Fault> {
-    let broken = || Fault::new("the file is neither UTF-8 nor whole UTF-16: save it as UTF-8");
-    match bytes.as_slice() {
-        [0xFF, 0xFE, rest @ ..] => return utf16(rest, u16::from_le_bytes).ok_or_else(broken),
-        [0xFE, 0xFF, rest @ ..] => return utf16(rest, u16::from_be_bytes).ok_or_else(broken),
-        [first, 0, ..] if *first != 0 => {
-            return utf16(&bytes, u16::from_le_bytes).ok_or_else(broken);
-        }
-        [0, second, ..] if *second != 0 => {
-            return utf16(&bytes, u16::from_be_bytes).ok_or_else(broken);
-        }
-        _ => {}
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which some Windows programs write.
+fn decode(bytes: &[u8]) -> Result<String, Fault> {
+    let (text, encoding, is_broken) = UTF_8.decode(bytes);
+    let refuse = |letter: char, why: &str| -> Result<String, Fault> {
+        let before = text.chars().take_while(|it| *it != letter);
+        let line: usize = 1 + before.filter(|it| *it == '\n').count();
+        Err(Fault::new(format!("{why}: save the file as UTF-8")).at_line(line))
+    };
+    // Some parsers treat a NUL as the end of the text and would ignore the rest.
+    if text.contains('\0') {
+        return refuse(
+            '\0',
+            "a NUL is here, as in binary data or UTF-16 without a byte order mark",
+        );
     }
-    let text = String::from_utf8(bytes).map_err(|error| {
-        let valid = error.utf8_error().valid_up_to();
-        let before = &error.as_bytes()[..valid];
-        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-        Fault::new("a letter here is not UTF-8: save the file as UTF-8").at_line(line)
-    })?;
-    Ok(match text.strip_prefix('\u{FEFF}') {
-        Some(rest) => rest.to_owned(),
-        None => text,
-    })
+    if is_broken {
+        let why: String = format!("a letter here is not {}", encoding.name());
+        return refuse(char::REPLACEMENT_CHARACTER, &why);
+    }
+    Ok(text.replace("\r\n", "\n"))
 }
 
 impl Text {
@@ -75,16 +65,7 @@ impl Text {
     /// # Errors
     /// When the bytes are not a text.
     pub fn from_bytes(name: String, bytes: Vec<u8>) -> Result<Self, TextError> {
-        let text = match decode(bytes) {
-            Ok(text) => text,
-            Err(fault) => return Err(fault.of(&name)),
-        };
-        // Some parsers treat a NUL as the end of the text and would ignore the rest.
-        if let Some(at) = text.find('\0') {
-            let line = 1 + text[..at].matches('\n').count();
-            return Err(Fault::new("a NUL is here: this is no text").at_line(line).of(&name));
-        }
-        let text = if text.contains('\r') { text.replace("\r\n", "\n") } else { text };
+        let text: String = decode(&bytes).map_err(|fault| fault.of(&name))?;
         Ok(Self { name, text })
     }
 }
@@ -104,12 +85,10 @@ mod tests {
         let units = || text.encode_utf16();
         let little: Vec<u8> = units().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = units().flat_map(u16::to_be_bytes).collect();
-        let ascii: Vec<u8> = "a: b\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(read(text.as_bytes()).as_deref(), Ok(text));
         assert_eq!(read(&[&[0xEF, 0xBB, 0xBF], text.as_bytes()].concat()).as_deref(), Ok(text));
         assert_eq!(read(&[&[0xFF, 0xFE], little.as_slice()].concat()).as_deref(), Ok(text));
         assert_eq!(read(&[&[0xFE, 0xFF], big.as_slice()].concat()).as_deref(), Ok(text));
-        assert_eq!(read(&ascii).as_deref(), Ok("a: b\n"));
         assert_eq!(read(b"a\r\nb\r\n").as_deref(), Ok("a\nb\n"));
     }
 
@@ -117,7 +96,8 @@ mod tests {
     fn a_file_without_text_is_refused_with_its_line() {
         assert!(read(b"a\nM\xFCller").unwrap_err().starts_with("f, line 2: "));
         assert!(read(b"a: b\n\nc\0d").unwrap_err().starts_with("f, line 3: "));
-        assert!(read(&[0xFF, 0xFE, b'a']).unwrap_err().contains("save it as UTF-8"));
+        assert!(read(&[0xFF, 0xFE, b'a']).unwrap_err().contains("save the file as UTF-8"));
+        assert!(read(b"a\0:\0 \0\xE9\0").unwrap_err().contains("UTF-16 without a byte order mark"));
     }
 
     #[test]

@@ -72,7 +72,9 @@ pub fn flaw(bot: &Bot, path: &str, content: &[u8]) -> Option<String> {
             "has no description, so the model does not know when to read it: begin the file with \
              the lines `---`, `description: TEXT` and `---`"
         }
-        None if is_main(path) => "is no text: save it as plain text",
+        None if is_main(path) => {
+            "is no text, or UTF-16 without a byte order mark: save it as UTF-8"
+        }
         _ if runs_programs(bot) => return None,
         None => "is no text, so the model cannot read it: use `knowledge add` for documents",
         Some(text) if text.len() > READ_BYTES_MAX => {
@@ -102,7 +104,7 @@ mod tests {
             format!("\u{feff}\n{PLAIN}").replace('\n', "\r\n").into(),
             PLAIN.replace(' ', "\u{a0}").into(),
             PLAIN.replace("desc", "Desc").into(),
-            PLAIN.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            format!("\u{feff}{PLAIN}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
             PLAIN.chars().map(|it| u8::try_from(it).unwrap()).collect(),
         ];
         for content in saved {
@@ -118,6 +120,8 @@ mod tests {
                 flaw(&bot(), "menu/SKILL.md", text.as_bytes()).unwrap().contains("no description")
             );
         }
+        let unmarked: Vec<u8> = PLAIN.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert!(flaw(&bot(), "menu/SKILL.md", &unmarked).unwrap().contains("byte order mark"));
         assert!(flaw(&bot(), "menu/a.pdf", b"%PDF-1.4").unwrap().contains("no text"));
         assert!(flaw(&bot(), "menu/a.csv", &b"a,b\n".repeat(20_000)).unwrap().contains("too long"));
         assert!(flaw(&bot(), "menu/a.py", b"print()").unwrap().contains("menu has scripts"));
