@@ -1,11 +1,10 @@
 //! Removes secrets from an agent's words, because viewers and notifiers get these words.
 //!
 //! Programs take secrets apart and cut them off, so [`Masks`] knows each field of a secret
-//! (`parts.rs`) and runs of the field's bytes. Its time is linear in the text and in the secrets
-//! (`finder.rs`). A run is too long to hide the shortest pieces, so mask a text before cutting it
+//! (`parts.rs`) and runs of the field's bytes. Its time is linear in the text and in the secrets.
+//! A run is too long to hide the shortest pieces, so mask a text before cutting it
 //! ([`quote`]), or cut it between words ([`shortened`]).
 
-mod finder;
 mod lines;
 mod parts;
 mod pieces;
@@ -15,6 +14,7 @@ use std::{
     fs,
 };
 
+use daachorse::DoubleArrayAhoCorasick;
 use fleet_proto::{
     convert::{files::digest, host::secrets_file},
     host::Assignment,
@@ -24,12 +24,11 @@ use fleet_supervision::{BUILD_FAILED, PARKED, SETUP_FAILED};
 use fleet_types::limits::QUOTE_CHARS_MAX;
 use serde_json::Value;
 
+pub use self::{lines::Lines, pieces::Pieces};
 use self::{
-    finder::Finder,
     parts::{Parts, bare, is_in_word, words},
     pieces::is_gap,
 };
-pub use self::{lines::Lines, pieces::Pieces};
 use crate::{channels::one_line, launch_plan::overlay, models::entry_key};
 
 /// Text that replaces a secret.
@@ -218,8 +217,9 @@ impl Runs {
 
 /// Everything by which the secrets of one agent can be recognized.
 pub struct Masks {
-    /// Finds whole values, lines and fields, in all spellings.
-    finder: Finder,
+    /// Finds whole values, lines and fields, in all spellings. The crate `aho-corasick` would need
+    /// more than linear time and memory for secrets that contain each other.
+    finder: DoubleArrayAhoCorasick<usize>,
     /// Fields that are too short for the finder.
     words: HashSet<String>,
     runs: HashSet<u64>,
@@ -265,7 +265,7 @@ impl Masks {
         let gapped = needles.iter().filter(|it| it.contains(is_gap));
         let short = fields().filter(|it| !is_distinct(it)).map(bare);
         Self {
-            finder: Finder::new(&needles),
+            finder: DoubleArrayAhoCorasick::new(&needles).expect("secrets have a limited size"),
             words: short.filter(|it| it.len() >= WORD_BYTES_MIN).map(String::from).collect(),
             runs: fields().flat_map(|field| runs.of(field)).collect(),
             run_bytes: runs.length(),
@@ -286,7 +286,11 @@ impl Masks {
 
     /// Returns for each byte of `text` whether the byte must be masked.
     fn hidden_bytes(&self, text: &str) -> Vec<bool> {
-        let mut lengths: Vec<usize> = self.finder.lengths(text.as_bytes()).collect();
+        // Each byte gets the length of the longest secret text that ends there.
+        let mut lengths: Vec<usize> = vec![0; text.len()];
+        for found in self.finder.find_overlapping_no_suffix_iter(text) {
+            lengths[found.end() - 1] = found.end() - found.start();
+        }
         let ends = lengths.iter_mut().skip(self.run_bytes - 1);
         for (length, run) in ends.zip(text.as_bytes().windows(self.run_bytes)) {
             if *length < self.run_bytes && self.runs.contains(&packed(run)) {

@@ -2,13 +2,20 @@
 //!
 //! YAML 1.1 readers, such as `PyYAML` and with it Ansible, read the plain text `no` as a boolean,
 //! `12:30` as the number 750 and `2026-01-02` as a date. This writer therefore quotes every text
-//! that is not plainly a word, while the library's own writer only quotes what YAML 1.2 requires.
+//! that is not plainly a word.
+//!
+//! It also escapes the marks of direction in Hebrew and Arabic texts. `serde-saphyr` and libyaml
+//! write them as they are, and [`crate::escape`] would then change the text of an export.
 
 use std::fmt::Write as _;
 
 use fleet_types::letters::steers_terminal;
-use serde::Serialize;
-use serde_yaml_ng::{Mapping, Number, Value};
+use jsonc_parser::{
+    CollectOptions, ParseOptions,
+    ast::{ObjectProp, StringLit, Value},
+    parse_to_ast,
+};
+use serde::{Serialize, ser::Error as _};
 
 /// Words that some readers take for a boolean or for null, in upper or lower case.
 const RESERVED: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
@@ -20,11 +27,17 @@ const KEY_BYTES_MAX: usize = 1_000;
 ///
 /// # Errors
 /// When the value cannot be represented, such as a map whose keys are maps.
-pub fn to_string(value: &impl Serialize) -> Result<String, serde_yaml_ng::Error> {
+pub fn to_string(value: &impl Serialize) -> serde_json::Result<String> {
+    from_json(&serde_json::to_string(value)?)
+}
+
+fn from_json(json: &str) -> serde_json::Result<String> {
+    // Unlike `serde_json::Value`, this tree keeps the order of a struct's fields.
+    let tree = parse_to_ast(json, &CollectOptions::default(), &ParseOptions::default());
     let mut out = String::new();
-    match serde_yaml_ng::to_value(value)? {
-        Value::Mapping(map) if !map.is_empty() => mapping(&mut out, &map, 0),
-        Value::Sequence(items) if !items.is_empty() => sequence(&mut out, &items, 0),
+    match tree.map_err(serde_json::Error::custom)?.value.expect("JSON has a value") {
+        Value::Object(map) if !map.properties.is_empty() => mapping(&mut out, &map.properties, 0),
+        Value::Array(list) if !list.elements.is_empty() => sequence(&mut out, &list.elements, 0),
         scalar => {
             out.push_str(&inline(&scalar));
             out.push('\n');
@@ -38,12 +51,12 @@ fn pad(out: &mut String, indent: usize) {
 }
 
 /// Writes the entries of a map. The caller has written the indentation of the first entry.
-fn mapping(out: &mut String, map: &Mapping, indent: usize) {
-    for (number, (key, value)) in map.iter().enumerate() {
+fn mapping(out: &mut String, entries: &[ObjectProp<'_>], indent: usize) {
+    for (number, ObjectProp { name, value, .. }) in entries.iter().enumerate() {
         if number > 0 {
             pad(out, indent);
         }
-        let key = inline(key);
+        let key = inline_text(name.as_str());
         if key.len() > KEY_BYTES_MAX {
             let _ = writeln!(out, "? {key}");
             pad(out, indent);
@@ -52,15 +65,15 @@ fn mapping(out: &mut String, map: &Mapping, indent: usize) {
         }
         out.push(':');
         match value {
-            Value::Mapping(map) if !map.is_empty() => {
+            Value::Object(map) if !map.properties.is_empty() => {
                 out.push('\n');
                 pad(out, indent + 2);
-                mapping(out, map, indent + 2);
+                mapping(out, &map.properties, indent + 2);
             }
-            Value::Sequence(items) if !items.is_empty() => {
+            Value::Array(list) if !list.elements.is_empty() => {
                 out.push('\n');
                 pad(out, indent);
-                sequence(out, items, indent);
+                sequence(out, &list.elements, indent);
             }
             scalar => last(out, scalar, indent),
         }
@@ -68,20 +81,20 @@ fn mapping(out: &mut String, map: &Mapping, indent: usize) {
 }
 
 /// Writes the items of a list. The caller has written the indentation of the first item.
-fn sequence(out: &mut String, items: &[Value], indent: usize) {
+fn sequence(out: &mut String, items: &[Value<'_>], indent: usize) {
     for (number, item) in items.iter().enumerate() {
         if number > 0 {
             pad(out, indent);
         }
         out.push('-');
         match item {
-            Value::Mapping(map) if !map.is_empty() => {
+            Value::Object(map) if !map.properties.is_empty() => {
                 out.push(' ');
-                mapping(out, map, indent + 2);
+                mapping(out, &map.properties, indent + 2);
             }
-            Value::Sequence(items) if !items.is_empty() => {
+            Value::Array(list) if !list.elements.is_empty() => {
                 out.push(' ');
-                sequence(out, items, indent + 2);
+                sequence(out, &list.elements, indent + 2);
             }
             scalar => last(out, scalar, indent),
         }
@@ -89,9 +102,9 @@ fn sequence(out: &mut String, items: &[Value], indent: usize) {
 }
 
 /// Writes a value behind a key or a dash, and ends the line.
-fn last(out: &mut String, value: &Value, indent: usize) {
+fn last(out: &mut String, value: &Value<'_>, indent: usize) {
     match value {
-        Value::String(text) if is_readable_as_lines(text) => {
+        Value::StringLit(StringLit { value: text, .. }) if is_readable_as_lines(text) => {
             out.push_str(if text.ends_with('\n') { " |\n" } else { " |-\n" });
             for line in text.strip_suffix('\n').unwrap_or(text).split('\n') {
                 if !line.is_empty() {
@@ -110,34 +123,28 @@ fn last(out: &mut String, value: &Value, indent: usize) {
 }
 
 /// Returns the YAML of a value that takes one line.
-fn inline(value: &Value) -> String {
+fn inline(value: &Value<'_>) -> String {
     match value {
-        Value::Null => "null".into(),
-        Value::Bool(value) => value.to_string(),
-        Value::Number(value) => number(value),
-        Value::String(text) if is_plain(text) => text.clone(),
-        Value::String(text) => quoted(text),
-        Value::Sequence(_) => "[]".into(),
-        Value::Mapping(_) => "{}".into(),
-        Value::Tagged(tagged) => inline(&tagged.value),
+        Value::NullKeyword(_) => "null".into(),
+        Value::BooleanLit(literal) => literal.value.to_string(),
+        Value::NumberLit(literal) => number(literal.value),
+        Value::StringLit(literal) => inline_text(&literal.value),
+        Value::Array(_) => "[]".into(),
+        Value::Object(_) => "{}".into(),
     }
+}
+
+fn inline_text(text: &str) -> String {
+    if is_plain(text) { text.into() } else { quoted(text) }
 }
 
 /// Returns a number that YAML 1.1 readers understand, too. They take `1e30` for a text, so a number
 /// with an exponent gets a point and a sign.
-fn number(value: &Number) -> String {
-    let Some(float) = value.as_f64().filter(|_| value.is_f64()) else { return value.to_string() };
-    // Our reader takes only JSON's notation for a number, which is `0.00001` and not `1e-5`.
-    let text: String = serde_json::Value::from(float).to_string();
-    match text.split_once('e') {
-        Some((digits, exponent)) => {
-            let point = if digits.contains('.') { "" } else { ".0" };
-            let sign = if exponent.starts_with(['-', '+']) { "" } else { "+" };
-            format!("{digits}{point}e{sign}{exponent}")
-        }
-        None if float.is_finite() => text,
-        None => value.to_string(),
-    }
+fn number(json: &str) -> String {
+    let Some((digits, exponent)) = json.split_once('e') else { return json.into() };
+    let point = if digits.contains('.') { "" } else { ".0" };
+    let sign = if exponent.starts_with(['-', '+']) { "" } else { "+" };
+    format!("{digits}{point}e{sign}{exponent}")
 }
 
 /// Returns whether every reader takes a text without quotes for the same text.
@@ -266,6 +273,23 @@ mod tests {
             written("\u{7f}\u{85}\u{2028}\u{feff}"),
             "a: \"\\u007f\\u0085\\u2028\\ufeff\"\n"
         );
+    }
+
+    #[test]
+    fn marks_of_direction_survive_the_filter_of_the_command_line() {
+        let value = json!({"שלום\u{200f}": ["\u{202a}+49 170\u{202c}", "one\u{61c}\ntwo\n"]});
+        let printed = crate::escape::visible(&to_string(&value).unwrap());
+        assert_eq!(serde_yaml_ng::from_str::<serde_json::Value>(&printed).unwrap(), value);
+    }
+
+    #[test]
+    fn the_fields_of_a_struct_keep_their_order() {
+        #[derive(Serialize)]
+        struct Entry {
+            runtime: u8,
+            count: u8,
+        }
+        assert_eq!(to_string(&Entry { runtime: 1, count: 2 }).unwrap(), "runtime: 1\ncount: 2\n");
     }
 
     #[test]

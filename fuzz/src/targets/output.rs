@@ -14,11 +14,13 @@ mod qr_image;
 #[path = "../../../crates/runner/src/spool.rs"]
 pub mod spool;
 
-use std::{sync::LazyLock, time::Duration};
+use std::{io::Write, sync::LazyLock, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use flate2::{Compression, write::ZlibEncoder};
 use fleet_runner::{ReplyDetails, Usage};
 use fleet_text::{Text, toml};
+use png::{ColorType, Encoder, chunk::IDAT};
 use serde_json::Value;
 
 use self::{
@@ -96,20 +98,13 @@ fn turn_ignores_pieces(input: &Input) -> Option<()> {
 fn png(input: &Input) -> Option<Vec<u8>> {
     let bytes: Vec<u8> = input.bytes.iter().map(|it| it.wrapping_sub(b'0')).collect();
     let (&[width, height], rows): (&[u8; 2], &[u8]) = bytes.split_first_chunk()?;
-    let length: u16 = rows.len().try_into().ok()?;
-    let colour: u8 = u8::try_from(input.variant % 8).ok()?;
-    let parts: [&[u8]; 8] = [
-        b"\x89PNG\r\n\x1a\n\0\0\0\x0dIHDR",
-        &[0, 0, 0, width, 0, 0, 0, height, 8, colour, 0, 0, 0, 0, 0, 0, 0],
-        &(u32::from(length) + 7).to_be_bytes(),
-        // The data of zlib has one block without compression.
-        b"IDAT\x78\x01\0",
-        &length.to_le_bytes(),
-        &(!length).to_le_bytes(),
-        rows,
-        &[0; 4],
-    ];
-    Some(parts.concat())
+    let mut pixels = ZlibEncoder::new(Vec::new(), Compression::none());
+    pixels.write_all(rows).ok()?;
+    let mut image: Vec<u8> = Vec::new();
+    let mut encoder = Encoder::new(&mut image, width.into(), height.into());
+    encoder.set_color(ColorType::from_u8(u8::try_from(input.variant % 8).ok()?)?);
+    encoder.write_header().ok()?.write_chunk(IDAT, &pixels.finish().ok()?).ok()?;
+    Some(image)
 }
 
 fn qr_code_is_square(input: &Input) -> Option<()> {

@@ -1,5 +1,6 @@
 //! Shows configuration with its secrets masked. `-o yaml` shows the secrets, too.
 
+use fleet_text::yaml_writer;
 use serde_json::Value;
 
 /// Text that replaces a secret.
@@ -59,7 +60,7 @@ pub fn yaml(json: &str) -> String {
         Err(_) => return String::new(),
     };
     mask(&mut value, false);
-    let text = serde_yaml_ng::to_string(&value).unwrap_or_default();
+    let text = yaml_writer::to_string(&value).unwrap_or_default();
     text.lines().map(|line| format!("\n  {line}")).collect()
 }
 

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
+use fleet_text::{Text, yaml};
 use fleet_types::AgentId;
 use serde_json::{Value, json};
 
@@ -97,7 +98,8 @@ fn webhook(domain: Option<&str>, id: &AgentId, channel: Channel) -> Option<Strin
 
 /// Returns the manifest of a Slack app, as one line of JSON. Without a URL, the app has a socket.
 fn slack_app(id: &AgentId, url: Option<String>) -> Result<Value> {
-    let mut app: Value = serde_yaml_ng::from_str(SLACK_APP)?;
+    let example = Text { name: "the app for Slack".into(), text: SLACK_APP.into() };
+    let mut app: Value = yaml::documents(&example)?.remove(0).root.into_json();
     // Slack allows 35 characters.
     let name = format!("{:.35}", id.agent.as_str());
     app["display_information"]["name"] = name.as_str().into();
