@@ -21,6 +21,13 @@ pub enum Manual {
         #[arg(long, value_name = "DIR")]
         into: PathBuf,
     },
+    /// Replace the tables that come from lists in the code
+    #[cfg(feature = "server")]
+    Tables {
+        /// Directory with the pages, like docs/reference
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+    },
 }
 
 /// Returns the definitions with usage lines, and without subcommands that only repeat `--help`.
@@ -160,6 +167,8 @@ pub fn run(command: Manual, root: Command) -> Result<ExitCode> {
             let root = root.disable_help_subcommand(true);
             clap_mangen::generate_to(root, &into).with_context(writing)?;
         }
+        #[cfg(feature = "server")]
+        Manual::Tables { folder } => super::manual_tables::renew(&folder)?,
     }
     Ok(ExitCode::SUCCESS)
 }

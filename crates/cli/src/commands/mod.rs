@@ -24,6 +24,8 @@ mod last_loss;
 pub mod machine;
 pub mod manifest;
 pub mod manual;
+#[cfg(feature = "server")]
+mod manual_tables;
 pub mod mcp;
 pub mod models;
 pub mod node;

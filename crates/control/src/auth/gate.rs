@@ -2,7 +2,7 @@
 //! caller may make the call, and which node answers.
 //!
 //! TLS has checked the certificate already. The gate looks the call up in the table of methods
-//! (`network/methods.rs`), and gives the services a [`Principal`] for a node or a [`Caller`] for
+//! (`network/methods`), and gives the services a [`Principal`] for a node or a [`Caller`] for
 //! anybody else. A call for the leader that reaches another node is forwarded unchanged, streams
 //! included, so callers need not know the leader.
 //!
@@ -49,7 +49,6 @@ use super::{
     membership::Membership,
     messages,
     pki::{self, Holder},
-    rights::Rights,
 };
 use crate::{
     network::{
@@ -355,7 +354,7 @@ impl Gate {
         mut request: Request<Body>,
         serve: Serve,
     ) -> Result<Response<Body>, Status> {
-        Rights::of(request.uri().path()).check_role(&caller)?;
+        caller.check_role_for(request.uri().path())?;
         let next: Option<(Arc<Forwarder>, Destination)> = self.next(&request)?;
         if self.raft.is_none() {
             return Err(admission::not_via_worker());

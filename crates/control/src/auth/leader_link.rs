@@ -22,7 +22,6 @@ use tokio::{
 };
 use tonic::{Request, Response, Status};
 
-use super::rights::{REPEATED, VISITING};
 use crate::{
     network::{
         forwarding::{Destination, ForwardedCall, Forwarder},
@@ -44,8 +43,22 @@ const GRANT_LATE: Duration = Duration::from_millis(200);
 /// browser opens dozens of connections for one page.
 const CONNECTIONS_SHARE: Duration = Duration::from_secs(60);
 
-/// Time for which a caller's messages to an agent share one entry, as do readings of its log.
+/// Time for which a caller's equal calls of one of the [`VISITS`] share one entry.
 const VISITS_SHARE: Duration = Duration::from_secs(3_600);
+
+/// Methods that a chat or an open page repeats.
+const VISITS: [&str; 10] = [
+    "SendMessage",
+    "TailAgentLogs",
+    "EmbedKnowledge",
+    "GetConversationFile",
+    "SayInConversation",
+    "PutKnowledge",
+    "ListConversations",
+    "GetConversation",
+    "ExportConversations",
+    "AnswerConversation",
+];
 
 /// The caller, the action and the subjects of calls that share an entry.
 type SharedEntry = (String, String, Vec<String>);
@@ -152,8 +165,7 @@ impl LeaderLink {
     pub(super) async fn record(&self, note: &AuditNote) -> Result<(), Status> {
         let share: Option<Duration> = match note.action.as_str() {
             "OpenConnection" => Some(CONNECTIONS_SHARE),
-            action if REPEATED.contains(&action) => Some(VISITS_SHARE),
-            action => VISITING.contains(&action).then_some(VISITS_SHARE),
+            action => VISITS.contains(&action).then_some(VISITS_SHARE),
         };
         let key: SharedEntry = (note.caller.clone(), note.action.clone(), note.subjects.clone());
         let now: Instant = Instant::now();

@@ -4,7 +4,7 @@
 //!
 //! - `admission.rs` reads the certificate and the headers of a call.
 //! - `grants.rs` checks tokens, and `caller.rs` describes a person or a program that was checked.
-//! - `rights.rs` is the table of what each role may call.
+//! - `rights.rs` compares a caller's role and fleets with those that a method needs.
 //! - `serving.rs` answers such a caller: it checks the fleets, writes the audit and hides values.
 //! - `messages.rs` reads and changes the messages of a call, and `revocable.rs` ends its streams.
 //! - `leader_link.rs` asks the leader on behalf of the gate, and proves that the state is current.

@@ -25,12 +25,10 @@ use super::{
     links::{self, LIMITED_CALLER},
     messages,
     request_ids::{self, NAMESPACE},
-    revocable,
-    rights::{Audited, Rights},
-    stated_ids,
+    revocable, stated_ids,
 };
 use crate::{
-    network::methods::{Answerer, Method},
+    network::methods::{Answerer, Audited, Method},
     proposer::{AUDIT, BY_ADMIN, OF_FLEET, PLANNED_AT, PROVISIONER, STATED_IDS},
 };
 
@@ -54,13 +52,13 @@ impl Gate {
         serve: Serve,
     ) -> Result<Response<Body>, Status> {
         let path = request.uri().path().to_owned();
-        let rights = Rights::of(&path);
+        let method = Method::of(&path);
         let is_ours = path.starts_with("/fleet.v1.");
         let ids = stated_ids::take(request.headers_mut())?;
         let mut note = None;
         let mut fleet = None;
         let mut namespace = None;
-        if is_ours && (caller.is_limited() || rights.audited != Audited::Never) {
+        if is_ours && (caller.is_limited() || method.audited != Audited::Never) {
             let (first, body) = messages::peek(std::mem::take(request.body_mut())).await?;
             *request.body_mut() = body;
             let names = first.and_then(|bytes| Names::of_request(&path, &bytes));
@@ -77,24 +75,24 @@ impl Gate {
                 namespace = fleet.clone().filter(|_| !is_plain);
             }
             let Names { subjects, fields, .. } = names;
-            rights.check_fleets(&caller, &subjects)?;
-            if rights.audited != Audited::Never {
+            method.check_fleets(&caller, &subjects)?;
+            if method.audited != Audited::Never {
                 stated_ids::check_subjects(&ids, &subjects)?;
             }
             note =
-                Some(AuditNote::new(&caller.name_with_person(), rights.action, &subjects, &fields));
+                Some(AuditNote::new(&caller.name_with_person(), method.name(), &subjects, &fields));
         }
         if !ids.is_empty() {
-            Box::pin(self.check_ids(&caller, rights.action, &ids)).await?;
+            Box::pin(self.check_ids(&caller, method.name(), &ids)).await?;
         }
-        if let Some(note) = note.take_if(|_| rights.audited == Audited::Before) {
+        if let Some(note) = note.take_if(|_| method.audited == Audited::Before) {
             Box::pin(self.record(&caller, &note)).await?;
         }
         // Programs with the role caller would push all other entries out of the audit.
         let is_person: bool = matches!(&caller, Caller::Grant(it) if it.role != GrantRole::Caller);
         let visit: Option<AuditNote> =
-            note.take_if(|_| is_person && rights.audited == Audited::Meanwhile);
-        let note = note.filter(|_| rights.audited == Audited::WithItsCommand);
+            note.take_if(|_| is_person && method.audited == Audited::Meanwhile);
+        let note = note.filter(|_| method.audited == Audited::WithItsCommand);
         // A worker may have passed the call on, but this node is the first to look for the agent.
         request.headers_mut().remove(HOPS_HEADER);
         request.extensions_mut().insert(caller.clone());

@@ -1,6 +1,6 @@
 //! Decides which connections and calls a node accepts, and to which node a call goes.
 //!
-//! Read `methods.rs` first, which says who may call each method and which node answers.
+//! Read `methods` first, which says who may call each method and which node answers.
 //!
 //! - `forwarding.rs` finds the leader for a call that reached another node.
 //! - `connection_limits.rs` keeps a single machine from taking all connections.

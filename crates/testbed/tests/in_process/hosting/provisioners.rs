@@ -149,11 +149,8 @@ fn a_provisioner_grants_no_more_than_it_has() {
 #[test]
 fn a_provisioner_has_the_methods_of_the_manual_for_its_own_fleets() {
     let manual = include_str!("../../../../../docs/reference/roles.md");
-    let grants_it = |line: &&str| {
-        let roles = line.split('|').nth(1).unwrap_or_default();
-        line.starts_with("A provisioner")
-            || ["owner", "caller", "provisioner"].iter().any(|role| roles.contains(role))
-    };
+    let grants_it =
+        |line: &&str| line.split('|').nth(1).is_some_and(|it| it.contains("provisioner"));
     run(async |bed| {
         let mut grant = back_end_grant();
         grant["may"] = json!(["conversations", "edit", "approve"]);
