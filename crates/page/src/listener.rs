@@ -3,13 +3,14 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use fleet_client::callers::{Caller, Callers, Exchange};
+use fleet_runtime::next_connection;
 use http_body_util::BodyExt;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpListener,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 
@@ -17,6 +18,8 @@ use crate::{CONNECTIONS_MAX, REQUEST_MAX, Site};
 
 /// Pause between two readings of the certificate, which is renewed every few weeks.
 const RELOADING: Duration = Duration::from_secs(60);
+/// Pause after a connection that could not be accepted.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 async fn converse(site: Arc<Site>, caller: Caller, stream: impl AsyncRead + AsyncWrite + Unpin) {
     let caller = Arc::new(caller);
@@ -49,10 +52,8 @@ pub async fn serve(
     let callers = Callers::new(CONNECTIONS_MAX);
     let mut read = Instant::now();
     loop {
-        let Ok((stream, from)) = listener.accept().await else {
-            sleep(Duration::from_millis(100)).await;
-            continue;
-        };
+        let (stream, from) =
+            next_connection(&listener, "a browser's connection", ACCEPT_PAUSE).await;
         let Some(caller) = callers.admit(from.ip()) else { continue };
         if read.elapsed() > RELOADING {
             read = Instant::now();

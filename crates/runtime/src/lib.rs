@@ -1,6 +1,7 @@
 //! Services that every process of the product needs: configuration, clocks, logging and a watchdog.
 #![deny(unsafe_code)]
 
+mod accept;
 pub mod clock;
 mod config;
 pub mod held_back;
@@ -13,6 +14,7 @@ pub mod telemetry;
 mod timers;
 pub mod watchdog;
 
+pub use accept::next_connection;
 pub use config::{Config, ConfigError, LogFormat, OnShutdown, SwapUse, Webhooks};
 pub use task::spawn;
 pub use timers::Timers;

@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_runtime::next_connection;
 use http::Request;
 use http_body_util::BodyExt;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -208,26 +209,18 @@ where
 async fn accept(entry: Arc<Entry>, api: Arc<HttpApi>, socket: TcpListener, listening: Listening) {
     let waiting = Arc::new(Mutex::default());
     loop {
-        match socket.accept().await {
-            Ok((stream, _)) => {
-                let close: CancellationToken = listening.cutting.child_token();
-                let connection =
-                    Connection { waiting: waiting.clone(), number: Mutex::default(), close };
-                connection.begin_waiting();
-                listening.connections.spawn(converse(
-                    entry.clone(),
-                    api.clone(),
-                    stream,
-                    Arc::new(connection),
-                    listening.clone(),
-                ));
-            }
-            Err(error) => {
-                // The kernel may have no file descriptors or memory for the moment.
-                tracing::warn!(%error, "a connection to the entry for models could not be accepted");
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
+        let (stream, _) =
+            next_connection(&socket, "a connection to the entry for models", PAUSE).await;
+        let close: CancellationToken = listening.cutting.child_token();
+        let connection = Connection { waiting: waiting.clone(), number: Mutex::default(), close };
+        connection.begin_waiting();
+        listening.connections.spawn(converse(
+            entry.clone(),
+            api.clone(),
+            stream,
+            Arc::new(connection),
+            listening.clone(),
+        ));
     }
 }
 

@@ -48,7 +48,7 @@ use fleet_proto::{
     node_report::WEBHOOKS_DOWN,
     v1::Member,
 };
-use fleet_runtime::Webhooks;
+use fleet_runtime::{Webhooks, next_connection};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
@@ -199,15 +199,7 @@ impl Listener {
 async fn accept(socket: TcpListener, tls: Arc<ServerConfig>, entry: Arc<Entry>) {
     let (callers, mut logged) = (Callers::new(CONNECTIONS_MAX), None::<Instant>);
     loop {
-        let (stream, from) = match socket.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // The kernel may have no file descriptors or memory for the moment.
-                tracing::warn!(%error, "a webhook's connection could not be accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
+        let (stream, from) = next_connection(&socket, "a webhook's connection", ACCEPT_PAUSE).await;
         let Some(caller) = callers.admit(from.ip()) else {
             if logged.is_none_or(|at| at.elapsed() > LOG_PAUSE) {
                 logged = Some(Instant::now());

@@ -10,6 +10,7 @@ use fleet_proto::{
         open_connection_request::Part, open_connection_response,
     },
 };
+use fleet_runtime::next_connection;
 use fleet_types::AgentId;
 use futures::{StreamExt, TryStreamExt, channel::mpsc, future::ready, stream};
 use hyper::{server::conn::http1, service::service_fn};
@@ -17,7 +18,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncRead, AsyncWrite, duplex, join},
     net::TcpListener,
-    time::sleep,
 };
 use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::{Code, Status};
@@ -74,10 +74,7 @@ pub async fn serve(client: &Client, bot: AgentId, listener: TcpListener) -> ! {
     });
     let callers = Callers::new(CONNECTIONS_MAX);
     loop {
-        let Ok((stream, from)) = listener.accept().await else {
-            sleep(PAUSE).await;
-            continue;
-        };
+        let (stream, from) = next_connection(&listener, "a guest's connection", PAUSE).await;
         let Some(caller) = callers.admit(from.ip()) else { continue };
         let close = caller.close.clone();
         let shared = Arc::new((chat.clone(), caller));

@@ -15,10 +15,8 @@ use std::{
 use fleet_guard::port::ROUTES_SOCKET;
 use fleet_host::Host;
 use fleet_ingress::models::{self, Entry};
-use tokio::{
-    sync::watch,
-    time::{sleep, timeout},
-};
+use fleet_runtime::next_connection;
+use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::model_port;
@@ -38,20 +36,13 @@ pub(super) struct TcpPorts {
 impl TcpPorts {
     async fn accept(self, listener: tokio::net::TcpListener) {
         loop {
-            match listener.accept().await {
-                Ok((socket, _)) => {
-                    let Some(client) = self.host.admit_tcp_client(socket) else { continue };
-                    let Self { agents, entry, .. } = self.clone();
-                    fleet_runtime::spawn(async move {
-                        agents.serve_tcp_client(client, &entry.tcp_problems).await;
-                    });
-                }
-                Err(error) => {
-                    // The kernel may have no file descriptors or memory for the moment.
-                    tracing::warn!(%error, "a connection of a TCP route could not be accepted");
-                    sleep(PAUSE).await;
-                }
-            }
+            let (socket, _) =
+                next_connection(&listener, "a connection of a TCP route", PAUSE).await;
+            let Some(client) = self.host.admit_tcp_client(socket) else { continue };
+            let Self { agents, entry, .. } = self.clone();
+            fleet_runtime::spawn(async move {
+                agents.serve_tcp_client(client, &entry.tcp_problems).await;
+            });
         }
     }
 
