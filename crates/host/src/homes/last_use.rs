@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_client::private_file;
 use fleet_runtime::clock;
 
 /// Pause between two writes of the file.
@@ -106,10 +107,7 @@ impl LastUses {
             table.used_at_ms.retain(|_, at_ms| is_kept(*at_ms));
             serde_json::to_vec(&table.used_at_ms)?
         };
-        let draft = self.file.with_extension("new");
-        fs::write(&draft, json)?;
-        fs::File::open(&draft)?.sync_all()?;
-        fs::rename(draft, &self.file)
+        private_file::write(&self.file, &json)
     }
 
     /// Writes the file after new uses. Never returns.

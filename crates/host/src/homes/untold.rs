@@ -3,14 +3,9 @@
 //! Only sticky and pinned agents do that, while their node reaches no leader. The next daemon tells
 //! the leader, even after a power cut.
 
-use std::{
-    collections::BTreeSet,
-    fs::{self, File},
-    io::{self, Write},
-    path::PathBuf,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, fs, io, path::PathBuf, sync::Arc};
 
+use fleet_client::private_file;
 use tokio::sync::Mutex;
 
 use crate::homes::{demands::Run, table::NodeHomes};
@@ -36,12 +31,8 @@ impl UntoldFile {
     }
 
     fn write(&self, runs: &BTreeSet<Run>) -> io::Result<()> {
-        let new: PathBuf = self.path.with_extension("new");
-        let mut file = File::create(&new)?;
-        runs.iter().try_for_each(|(agent, generation)| writeln!(file, "{agent} {generation}"))?;
-        file.sync_all()?;
-        fs::rename(new, &self.path)?;
-        self.path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+        let lines = runs.iter().map(|(agent, generation)| format!("{agent} {generation}\n"));
+        private_file::write(&self.path, lines.collect::<String>().as_bytes())
     }
 }
 

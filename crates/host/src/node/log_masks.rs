@@ -12,6 +12,7 @@ use std::{
     sync::{Arc, Mutex, Weak},
 };
 
+use fleet_client::private_file;
 use fleet_definition::masking::{Masks, Secrets};
 use fleet_process::LogFile;
 use fleet_proto::host::Assignment;
@@ -49,15 +50,14 @@ impl Note {
 
     /// Replaces the file. A failure removes it, because an outdated note would show too much.
     fn write(&self, log: &Path) {
-        let (path, new) = (Self::path(log), log.with_extension("log.masks.new"));
+        let path: PathBuf = Self::path(log);
         let write = || -> io::Result<()> {
             fs::create_dir_all(log.parent().unwrap_or(log))?;
-            fs::write(&new, serde_json::to_vec(self)?)?;
-            fs::rename(&new, &path)
+            private_file::write_unsynced(&path, &serde_json::to_vec(self)?)
         };
         if let Err(error) = write() {
             tracing::warn!(path = %path.display(), %error, "cannot note the secrets of a log");
-            let _ = (fs::remove_file(&path), fs::remove_file(&new));
+            let _ = fs::remove_file(&path);
         }
     }
 }

@@ -10,6 +10,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use fleet_client::private_file;
 use fleet_home::{
     Homes,
     task_archive::{Archive, Cipher, REPLY},
@@ -117,8 +118,7 @@ impl Disk {
             let path: PathBuf = self.marks.join(agent.to_string());
             let mark = |text: &str| -> io::Result<()> {
                 fs::create_dir_all(self.marks.join(agent.fleet.as_str()))?;
-                fs::write(path.with_extension("new"), text)?;
-                fs::rename(path.with_extension("new"), &path)
+                private_file::write_unsynced(&path, text.as_bytes())
             };
             let begun: String = format!("{folder}-{}", request.revision);
             let filled: String = format!("{begun} filled");

@@ -11,6 +11,7 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
+use fleet_client::private_file;
 use fleet_core::model::{Tally, TokenCounts};
 use fleet_proto::{
     convert::usage::lines,
@@ -144,9 +145,7 @@ impl Counters {
         let mut saved = self.saved.lock().expect("no holder panics");
         let all = self.since(0, 0);
         if all.version != *saved {
-            let new = self.file.with_extension("new");
-            fs::write(&new, all.encode_to_vec())?;
-            fs::rename(&new, &self.file)?;
+            private_file::write_unsynced(&self.file, &all.encode_to_vec())?;
             *saved = all.version;
         }
         Ok(())

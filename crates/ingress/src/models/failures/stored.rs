@@ -4,6 +4,7 @@
 
 use std::{fs, io, sync::MutexGuard, time::Duration};
 
+use fleet_client::private_file;
 use fleet_proto::host::SetRoutesRequest;
 use fleet_runtime::clock;
 use serde::{Deserialize, Serialize};
@@ -127,8 +128,7 @@ impl Failures {
         let mut saved: MutexGuard<'_, Option<Vec<StoredRun>>> = self.saved();
         let present: Vec<StoredRun> = self.to_stored();
         if saved.as_ref().is_some_and(|saved| *saved != present) {
-            fs::write(self.file.with_extension("new"), serde_json::to_vec(&present)?)?;
-            fs::rename(self.file.with_extension("new"), &self.file)?;
+            private_file::write_unsynced(&self.file, &serde_json::to_vec(&present)?)?;
             *saved = Some(present);
         }
         Ok(())
