@@ -6,9 +6,9 @@
 //! file from which the command line reads the addresses and the identity. With a [`Relay`], a node
 //! makes calls for an agent or for the holder of a grant.
 //!
-//! Several crates of the daemon share [`outbound`], which connects to servers outside the cluster,
-//! [`addresses`] and [`sessions`]. The page shares [`callers`] and [`json`] with the daemon, and
-//! [`lookup`], [`silence`] and [`watch`] with the command line.
+//! Several crates of the daemon share [`outbound`] and [`fetch`], which reach servers outside the
+//! cluster, [`addresses`] and [`sessions`]. The page shares [`callers`] and [`json`] with the
+//! daemon, and [`lookup`], [`silence`] and [`watch`] with the command line.
 #![forbid(unsafe_code)]
 
 pub mod addresses;
@@ -20,6 +20,7 @@ mod channel;
 pub mod chat;
 mod connector;
 mod context;
+pub mod fetch;
 mod grant;
 pub mod identity;
 mod join;

@@ -4,7 +4,6 @@
 //! agent may reach are refused here, after the name was resolved.
 
 use std::{
-    convert::Infallible,
     io,
     net::{IpAddr, SocketAddr},
     time::Duration,
@@ -13,13 +12,10 @@ use std::{
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::{StreamExt, stream::FuturesUnordered};
 use http::{
-    Request, Response, Uri,
+    Request, Uri,
     header::{HOST, PROXY_AUTHORIZATION},
 };
-use hyper::{
-    body::{Body, Incoming},
-    client::conn::http1,
-};
+use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rustls_native_certs::load_native_certs;
 use tokio::{
@@ -40,7 +36,7 @@ use tokio_util::{either::Either, task::AbortOnDropHandle};
 
 use crate::{addresses::blocked_addresses, trust::trusting};
 
-type Error = Box<dyn std::error::Error + Send + Sync>;
+pub(crate) type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// Time after which the next address of a server is tried beside the previous ones (RFC 8305).
 const NEXT_ADDRESS: Duration = Duration::from_millis(250);
@@ -204,16 +200,4 @@ pub async fn connect_with(uri: &Uri, options: &Options) -> Result<Stream, Error>
     }
     let tls: TlsConnector = machine_tls(ROOTS_KEPT_MIN).await?;
     Ok(Either::Right(tls.connect(name, open(uri, options).await?).await?))
-}
-
-/// Sends one request to the host of `uri`. Dropping the returned task closes the connection.
-pub async fn send(
-    uri: &Uri,
-    options: &Options,
-    request: Request<impl Body<Data: Send, Error = Infallible> + Send + 'static>,
-) -> Result<(Response<Incoming>, AbortOnDropHandle<hyper::Result<()>>), Error> {
-    let stream = TokioIo::new(connect_with(uri, options).await?);
-    let (mut sender, connection) = http1::handshake(stream).await?;
-    let connection = AbortOnDropHandle::new(tokio::spawn(connection));
-    Ok((sender.send_request(request).await?, connection))
 }

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use fleet_client::outbound;
+use fleet_client::{fetch, outbound};
 use fleet_proto::v1::BackupCredentials;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Request, Response, StatusCode, Uri, body::Bytes};
+use hyper::{Request, Response, StatusCode, body::Bytes};
 use md5::{Digest, Md5};
 use percent_encoding::percent_decode_str;
 use rusty_s3::{Bucket, Credentials, Method, S3Action, UrlStyle};
@@ -101,15 +100,8 @@ impl Client {
             action.headers_mut().insert("content-md5", checksum);
         }
         let url = action.sign(SIGNATURE_LIFETIME);
-        let uri: Uri = url.as_str().parse()?;
-        let request = request
-            .uri(uri.path_and_query().map_or("/", |it| it.as_str()))
-            .header("host", url.authority())
-            .body(Full::new(Bytes::copy_from_slice(body)))?;
-        let (answer, _connection) = Box::pin(outbound::send(&uri, &self.options, request)).await?;
-        let (head, body) = answer.into_parts();
-        let body = Limited::new(body, OBJECT_BYTES_MAX).collect().await?.to_bytes();
-        Ok(Response::from_parts(head, body))
+        let request = request.uri(url.as_str()).body(Bytes::copy_from_slice(body))?;
+        fetch::send(request, &self.options).await?.read(OBJECT_BYTES_MAX).await
     }
 
     /// Returns a setting of the bucket, or the server's refusal, in XML.

@@ -2,21 +2,17 @@
 
 use std::{io, time::Duration};
 
-use fleet_client::outbound::{Options, send};
-use futures::future::BoxFuture;
-use http::{
-    HeaderValue, Request, Response,
-    header::{HOST, USER_AGENT},
+use fleet_client::{
+    fetch::{Limits, fetch},
+    outbound::Options,
 };
-use http_body_util::{BodyExt, Full, Limited};
+use futures::future::BoxFuture;
+use http::{HeaderValue, Request, Response, header::USER_AGENT};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use instant_acme::{BodyWrapper, BytesResponse};
-use tokio::time::timeout;
 
-type Error = Box<dyn std::error::Error + Send + Sync>;
-
-const TIMEOUT: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const LIMITS: Limits = Limits { time: Duration::from_secs(10), bytes: 1 << 20 };
 
 /// A client for HTTPS.
 #[derive(Clone)]
@@ -28,23 +24,16 @@ impl Fetcher {
         Self(Options { ca: ca.into(), ..Options::default() })
     }
 
-    async fn exchange(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
-        let uri = request.uri().clone();
-        let server = uri.authority().filter(|_| uri.scheme_str() == Some("https"));
-        let headers = request.headers_mut();
-        headers.insert(HOST, server.ok_or("the address lacks https://")?.as_str().parse()?);
-        headers.entry(USER_AGENT).or_insert(HeaderValue::from_static("fleet-cluster"));
-        *request.uri_mut() = uri.path_and_query().map_or("/", |it| it.as_str()).parse()?;
-        let (answer, _connection) = send(&uri, &self.0, request.map(Full::new)).await?;
-        let (head, body) = answer.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?;
-        Ok(Response::from_parts(head, body.to_bytes()))
-    }
-
-    async fn fetch(&self, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
+    async fn fetch(&self, mut request: Request<Bytes>) -> io::Result<Response<Bytes>> {
         let host = request.uri().host().unwrap_or_default().to_owned();
-        let answer = timeout(TIMEOUT, Box::pin(self.exchange(request))).await;
-        let answer = answer.unwrap_or_else(|_| Err("no answer within 10 s".into()));
+        if request.uri().scheme_str() != Some("https") {
+            return Err(io::Error::other(format!("{host}: the address lacks https://")));
+        }
+        request
+            .headers_mut()
+            .entry(USER_AGENT)
+            .or_insert(HeaderValue::from_static("fleet-cluster"));
+        let answer = fetch(request, &self.0, LIMITS).await;
         answer.map_err(|error| io::Error::other(format!("{host}: {error}")))
     }
 }

@@ -11,7 +11,10 @@ use std::{
     time::Duration,
 };
 
-use fleet_client::outbound;
+use fleet_client::{
+    fetch::{Limits, fetch},
+    outbound::Options,
+};
 use fleet_definition::backlog::Question;
 use fleet_proto::{
     convert::host::parse_agent,
@@ -19,11 +22,7 @@ use fleet_proto::{
     v1::{agent_spec::Network, refused_host::Reason},
 };
 use fleet_types::{HostList, HostPattern, HostPort};
-use http_body_util::{BodyExt, Limited};
-use hyper::{
-    Request, StatusCode, Uri,
-    header::{CONTENT_TYPE, HOST},
-};
+use hyper::{Request, StatusCode, Uri, body::Bytes, header::CONTENT_TYPE};
 use serde_json::Value;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -38,7 +37,7 @@ const LIMITED_PAUSE: Duration = Duration::from_secs(60);
 /// Pause between two looks at a queue that is not empty.
 const LOOK: Duration = Duration::from_millis(250);
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-const ANSWER_BYTES_MAX: usize = 16 << 10;
+const LIMITS: Limits = Limits { time: ANSWER_TIMEOUT, bytes: 16 << 10 };
 
 /// The limits that all questions of the node share.
 pub(super) struct Pace {
@@ -106,13 +105,17 @@ impl Pace {
     }
 }
 
+pub(super) fn origin_of(uri: &Uri) -> Option<String> {
+    Some(format!("{}://{}", uri.scheme()?, uri.authority()?))
+}
+
 pub(super) fn host_at(uri: &Uri) -> Option<HostPort> {
-    let hosts = HostList::of_server(&format!("{}://{}", uri.scheme()?, uri.authority()?));
+    let hosts = HostList::of_server(&origin_of(uri)?);
     let [HostPattern::Exact(host)] = hosts.entries() else { return None };
     Some(host.clone())
 }
 
-pub(super) fn server_of(uri: &Uri) -> String {
+fn server_of(uri: &Uri) -> String {
     uri.authority().map(ToString::to_string).unwrap_or_default()
 }
 
@@ -150,17 +153,16 @@ impl Proxy {
         body: Option<&Value>,
     ) -> Option<(StatusCode, Value)> {
         let addresses = self.open_addresses(agent, &uri).await?;
-        let options = outbound::Options { addresses, ..outbound::Options::default() };
+        let options = Options { addresses, ..Options::default() };
+        let url: String = origin_of(&uri)? + uri.path();
         let request = match body {
-            Some(_) => Request::post(uri.path()).header(CONTENT_TYPE, "application/json"),
-            None => Request::get(uri.path()),
+            Some(body) => Request::post(url)
+                .header(CONTENT_TYPE, "application/json")
+                .body(Bytes::from(body.to_string())),
+            None => Request::get(url).body(Bytes::new()),
         };
-        let body: String = body.map(Value::to_string).unwrap_or_default();
-        let request = request.header(HOST, server_of(&uri)).body(body);
-        let (answer, _connection) = outbound::send(&uri, &options, request.ok()?).await.ok()?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await.ok()?;
-        Some((status, serde_json::from_slice(&body.to_bytes()).unwrap_or_default()))
+        let answer = fetch(request.ok()?, &options, LIMITS).await.ok()?;
+        Some((answer.status(), serde_json::from_slice(answer.body()).unwrap_or_default()))
     }
 
     async fn prefer_for_guest(self: Arc<Self>, pace: Arc<Pace>, agent: Arc<Assignment>) {

@@ -11,18 +11,18 @@ use std::{
     time::Duration,
 };
 
-use fleet_client::outbound;
+use fleet_client::{fetch, outbound::Options};
 use fleet_definition::backlog::{Question, Webhook};
 use fleet_proto::{convert::host::parse_agent, host::Assignment, v1::agent_spec::Idle};
 use futures::future::join_all;
-use hyper::{Request, Uri, header::HOST};
+use hyper::{Request, Uri, body::Bytes};
 use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Proxy,
-    backlogs::{ANSWER_TIMEOUT, Pace, host_at, server_of},
+    backlogs::{ANSWER_TIMEOUT, Pace, host_at, origin_of},
 };
 use crate::lease::network::is_public;
 
@@ -120,10 +120,10 @@ impl Watch {
 }
 
 async fn serves(uri: &Uri, address: SocketAddr) -> Option<bool> {
-    let options = outbound::Options { addresses: vec![address], ..outbound::Options::default() };
-    let request = Request::get("/health").header(HOST, server_of(uri)).body(String::new()).ok()?;
-    let answer = timeout(ANSWER_TIMEOUT, Box::pin(outbound::send(uri, &options, request))).await;
-    Some(answer.ok()?.ok()?.0.status().is_success())
+    let options = Options { addresses: vec![address], ..Options::default() };
+    let request = Request::get(origin_of(uri)? + "/health").body(Bytes::new()).ok()?;
+    let answer = timeout(ANSWER_TIMEOUT, fetch::send(request, &options)).await.ok()?.ok()?;
+    Some(answer.head.status.is_success())
 }
 
 impl Proxy {

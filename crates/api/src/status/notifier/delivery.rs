@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_client::outbound::{self, Options};
+use fleet_client::{fetch, outbound::Options};
 use fleet_control::auth::{keyring::Keyring, sealing::open_target};
 use fleet_core::{State, model::Notifier};
 use fleet_proto::v1::{NotifierTarget, notifier::Kind};
@@ -17,7 +17,7 @@ use fleet_runtime::clock;
 use fleet_types::{NotifierName, Timestamp};
 use hmac::{Hmac, KeyInit, Mac};
 use http::{Method, Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Limited};
+use hyper::body::Bytes;
 use prometheus::{IntCounterVec, Opts};
 use serde_json::Value;
 use sha2::Sha256;
@@ -70,11 +70,10 @@ fn request(
     target: &NotifierTarget,
     uri: &Uri,
     body: Option<String>,
-) -> Result<Request<String>, Error> {
+) -> Result<Request<Bytes>, Error> {
     let mut request = Request::builder()
         .method(if body.is_some() { Method::POST } else { Method::GET })
-        .uri(uri.path_and_query().map_or("/", |path| path.as_str()))
-        .header(header::HOST, uri.authority().map_or("", |host| host.as_str()))
+        .uri(uri)
         .header(header::USER_AGENT, "fleet-cluster")
         .header(header::CONTENT_TYPE, "application/json");
     let body = body.unwrap_or_default();
@@ -86,7 +85,7 @@ fn request(
             format!("t={seconds},v1={}", const_hex::encode(mac.finalize().into_bytes()));
         request = request.header("fleet-signature", signature);
     }
-    Ok(request.body(body)?)
+    Ok(request.body(Bytes::from(body))?)
 }
 
 fn advice(kind: Kind, status: StatusCode) -> &'static str {
@@ -113,23 +112,23 @@ async fn exchange(
     may_follow: bool,
 ) -> Result<Option<Failure>, Error> {
     let request = request(target, uri, message.body(target))?;
-    let (answer, _connection) = outbound::send(uri, &Options::default(), request).await?;
-    let (head, body) = answer.into_parts();
-    if head.status.is_success() {
+    let answer = fetch::send(request, &Options::default()).await?;
+    let status: StatusCode = answer.head.status;
+    if status.is_success() {
         return Ok(None);
     }
-    let text = Limited::new(body, REFUSAL_BYTES_MAX).collect().await.unwrap_or_default();
-    let json: Value = serde_json::from_slice(&text.to_bytes()).unwrap_or_default();
+    let in_header: Option<f64> =
+        answer.head.headers.get(header::RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
+    let refusal = answer.read(REFUSAL_BYTES_MAX).await.unwrap_or_default();
+    let json: Value = serde_json::from_slice(refusal.body()).unwrap_or_default();
     if may_follow && let Some(chat) = json["parameters"]["migrate_to_chat_id"].as_i64() {
         let mut moved: NotifierTarget = target.clone();
         moved.chat = chat.to_string();
         return Box::pin(exchange(&moved, uri, message, false)).await;
     }
-    let in_header =
-        head.headers.get(header::RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
     let in_body = || json["parameters"]["retry_after"].as_f64().or(json["retry_after"].as_f64());
     let pause = in_header.or_else(in_body).and_then(|it| Duration::try_from_secs_f64(it).ok());
-    let why = format!("answers {}{}", head.status, advice(target.kind(), head.status));
+    let why = format!("answers {status}{}", advice(target.kind(), status));
     Ok(Some(Failure { why, pause }))
 }
 

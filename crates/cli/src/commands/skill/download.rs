@@ -3,12 +3,11 @@
 use std::env;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use fleet_client::outbound::{self, Options};
+use fleet_client::{fetch, outbound::Options};
 use http::{
-    Request, Uri,
-    header::{HOST, LOCATION, USER_AGENT},
+    Request, Response, Uri,
+    header::{LOCATION, USER_AGENT},
 };
-use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Bytes;
 use percent_encoding::percent_decode_str;
 
@@ -56,19 +55,18 @@ pub(super) fn referred(from: &Uri, to: &str) -> Result<Uri> {
 pub(super) async fn get(mut uri: Uri, bytes_max: usize) -> Result<Bytes> {
     for _ in 0..=REDIRECTS_MAX {
         let host: String = uri.host().unwrap_or_default().into();
-        let request = Request::get(uri.path_and_query().map_or("/", |it| it.as_str()))
-            .header(HOST, uri.authority().map_or("", |it| it.as_str()))
+        let request = Request::get(&uri)
             .header(USER_AGENT, format!("fleet-cluster/{}", crate::VERSION))
-            .body(String::new())?;
-        let sent = outbound::send(&uri, &proxy_for(&uri), request).await;
-        let (answer, _connection) = sent.map_err(|why| anyhow!("{host} does not answer: {why}"))?;
-        let status = answer.status();
-        if let Some(to) = answer.headers().get(LOCATION).filter(|_| status.is_redirection()) {
+            .body(Bytes::new())?;
+        let sent = fetch::send(request, &proxy_for(&uri)).await;
+        let answer = sent.map_err(|why| anyhow!("{host} does not answer: {why}"))?;
+        let status = answer.head.status;
+        if let Some(to) = answer.head.headers.get(LOCATION).filter(|_| status.is_redirection()) {
             uri = referred(&uri, to.to_str()?)?;
             continue;
         }
         let most: usize = if status.is_success() { bytes_max } else { REFUSAL_BYTES_MAX };
-        let body = Limited::new(answer.into_body(), most).collect().await.map(|it| it.to_bytes());
+        let body = answer.read(most).await.map(Response::into_body);
         ensure!(
             status.is_success(),
             "{host} answers {status}: {:.200}",

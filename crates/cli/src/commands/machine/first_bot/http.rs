@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
-use fleet_client::outbound::{self, Options};
+use anyhow::{Context, Result, bail, ensure};
+use fleet_client::{
+    fetch::{Limits, TimedOut, fetch},
+    outbound::Options,
+};
 use http::{HeaderMap, Method, Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Limited};
+use hyper::body::Bytes;
 use serde_json::Value;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const LIMITS: Limits = Limits { time: Duration::from_secs(30), bytes: 16 << 20 };
 /// Most characters of a server's explanation that the command shows.
 const EXPLANATION_CHARS_MAX: usize = 300;
 
@@ -55,30 +57,20 @@ pub async fn get(url: &str, headers: &[(&str, String)]) -> Result<Answer> {
 pub async fn send(method: Method, url: &str, headers: &[(&str, String)]) -> Result<Answer> {
     let uri: Uri = url.parse()?;
     let server = uri.authority().context("the address names no server")?.as_str();
-    let mut request = Request::builder()
-        .method(method)
-        .uri(uri.path_and_query().map_or("/", |it| it.as_str()))
-        .header(header::HOST, server);
+    let mut request = Request::builder().method(method).uri(&uri);
     if headers.iter().all(|(name, _)| *name != "user-agent") {
         request = request.header(header::USER_AGENT, "fleet-cluster");
     }
     for (name, value) in headers {
         request = request.header(*name, value.as_bytes());
     }
-    let request = request.body(String::new())?;
-    let exchange = async {
-        let (answer, _connection) = outbound::send(&uri, &Options::default(), request).await?;
-        let (head, body) = answer.into_parts();
-        let bytes = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
-        let json = serde_json::from_slice(&bytes).unwrap_or_default();
-        Ok::<_, Box<dyn std::error::Error + Send + Sync>>(Answer {
-            status: head.status,
-            headers: head.headers,
-            json,
-        })
+    let (head, body) = match fetch(request.body(Bytes::new())?, &Options::default(), LIMITS).await {
+        Ok(answer) => answer.into_parts(),
+        Err(error) if error.is::<TimedOut>() => {
+            bail!("{server} has not answered within {} s", LIMITS.time.as_secs())
+        }
+        Err(error) => bail!("the call to {server} failed: {error}"),
     };
-    tokio::time::timeout(TIMEOUT, exchange)
-        .await
-        .map_err(|_| anyhow!("{server} has not answered within {} s", TIMEOUT.as_secs()))?
-        .map_err(|error| anyhow!("the call to {server} failed: {error}"))
+    let json = serde_json::from_slice(&body).unwrap_or_default();
+    Ok(Answer { status: head.status, headers: head.headers, json })
 }
