@@ -23,7 +23,6 @@ mod map_values;
 pub mod mask;
 pub mod node_report;
 pub mod omissions;
-mod problem_sections;
 pub mod problems;
 pub mod providers;
 pub mod request_rule;

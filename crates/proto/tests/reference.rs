@@ -1,4 +1,4 @@
-//! Compares the reference pages of reasons, problems, events and limits with the code.
+//! Compares the reference pages of reasons, events and limits with the code.
 //!
 //! Reasons are string literals at the places that raise them, so these tests read the source files.
 #![allow(clippy::unwrap_used, reason = "a test may")]
@@ -37,81 +37,15 @@ const PUBLIC_ERRORS: &[&str] = &[
 const INTERNAL_REASONS: &[&str] = &["CLUSTER_EXISTS", "NOT_STOPPING", "STALE_GENERATION"];
 /// Files in [`PUBLIC_ERRORS`] whose upper-case texts are no reasons of errors.
 const OTHER_CODES: &[&str] = &[
-    PROBLEMS,
-    ABSENCE_PROBLEMS,
-    CLOCK_PROBLEMS,
-    CRASH_PROBLEMS,
-    "crates/api/src/status/causes.rs",
-    "crates/api/src/status/maintenance.rs",
-    "crates/proto/src/problem_sections.rs",
-    ROUTE_PROBLEMS,
-    BUDGET_PROBLEMS,
-    MEMORY_PROBLEMS,
-    DISK_PROBLEMS,
-    WEBHOOK_PROBLEMS,
-    DOMAIN_PROBLEMS,
-    GUEST_PROBLEMS,
-    ANSWER_PROBLEMS,
-    TASK_PROBLEMS,
-    COPY_PROBLEMS,
-    RUNTIME_PROBLEMS,
-    NODE_PROBLEMS,
-    VOTER_PROBLEMS,
-    DIGEST_PROBLEMS,
-    SHARE_PROBLEMS,
-    "crates/api/src/status/agent_counts.rs",
     "crates/core/src/model/tasks/schedule.rs",
-    "crates/proto/src/problems.rs",
-    "crates/api/src/status/listing.rs",
     "crates/api/src/status/notifier/endings.rs",
     "crates/api/src/status/notifier/held.rs",
     "crates/api/src/status/notifier/lifecycle.rs",
     "crates/api/src/status/notifier/outages.rs",
-    "crates/api/src/status/notifier/news.rs",
-    "crates/api/src/status/notifier/telling.rs",
     "crates/api/src/status/notifier/message.rs",
     "crates/api/src/status/notifier/results.rs",
-    "crates/api/src/status/notifier/waiting.rs",
-    "crates/api/src/status/remedies.rs",
     "crates/api/src/agent/explain.rs",
 ];
-/// The file that finds the problems of a cluster.
-const PROBLEMS: &str = "crates/api/src/status/problems.rs";
-/// The file that finds the problems about memory and swap.
-const MEMORY_PROBLEMS: &str = "crates/api/src/status/memory_problems.rs";
-/// The file that finds the problems about model routes.
-const ROUTE_PROBLEMS: &str = "crates/api/src/status/route_problems.rs";
-/// The file that finds the problems about budgets and prices.
-const BUDGET_PROBLEMS: &str = "crates/api/src/status/budget_problems.rs";
-/// The file that finds the problems about disks.
-const DISK_PROBLEMS: &str = "crates/api/src/status/disk_problems.rs";
-/// The file that finds the agents whose guests are not kept apart.
-const GUEST_PROBLEMS: &str = "crates/api/src/status/shared_bots.rs";
-const ANSWER_PROBLEMS: &str = "crates/api/src/status/guest_problems.rs";
-/// The file that finds the problems about webhooks.
-const WEBHOOK_PROBLEMS: &str = "crates/api/src/status/webhook_problems.rs";
-/// File with the problems of the domain.
-const DOMAIN_PROBLEMS: &str = "crates/api/src/status/domain_problems.rs";
-/// The file that finds the problems about answers without a copy.
-const COPY_PROBLEMS: &str = "crates/api/src/status/uncopied.rs";
-/// The file that finds the problems of sick nodes.
-const NODE_PROBLEMS: &str = "crates/api/src/status/sick_nodes.rs";
-/// The file that finds the problems of consensus.
-const VOTER_PROBLEMS: &str = "crates/api/src/status/voter_problems.rs";
-/// The file that names the voters whose state differs.
-const DIGEST_PROBLEMS: &str = "crates/api/src/status/differing_voters.rs";
-/// The file that names fenced and moved nodes.
-const ABSENCE_PROBLEMS: &str = "crates/api/src/status/absent_nodes.rs";
-/// The file that names wrong clocks.
-const CLOCK_PROBLEMS: &str = "crates/api/src/status/clock_problems.rs";
-/// The file with the problems of agents that keep crashing.
-const CRASH_PROBLEMS: &str = "crates/api/src/status/crashes.rs";
-/// The file that names the fleets which have used up a share.
-const SHARE_PROBLEMS: &str = "crates/api/src/status/held_fleets.rs";
-/// The file that compares runtime definitions.
-const RUNTIME_PROBLEMS: &str = "crates/api/src/status/runtime_problems.rs";
-/// The file that finds the problems about tasks and schedules.
-const TASK_PROBLEMS: &str = "crates/api/src/task/overview.rs";
 /// The file that names the events. Its other codes are reasons of errors.
 const EVENTS: &str = "crates/proto/src/convert/placement.rs";
 /// The part of [`EVENTS`] about events begins with this text.
@@ -130,7 +64,7 @@ fn without_tests(source: &str) -> &str {
     source.split("#[cfg(test)]\nmod tests {").next().unwrap()
 }
 
-/// Returns the code of [`PUBLIC_ERRORS`], without tests, generated code, problems and events.
+/// Returns the code of [`PUBLIC_ERRORS`], without tests, generated code and events.
 fn code_with_errors() -> String {
     let mut code = String::new();
     let mut paths: Vec<String> = PUBLIC_ERRORS.iter().map(ToString::to_string).collect();
@@ -268,33 +202,14 @@ fn every_problem_names_a_section_that_the_manual_has() {
 }
 
 #[test]
-fn the_page_of_problems_lists_every_problem() {
-    let page = read("docs/reference/problems.md");
-    let source = [
-        PROBLEMS,
-        ROUTE_PROBLEMS,
-        BUDGET_PROBLEMS,
-        MEMORY_PROBLEMS,
-        DISK_PROBLEMS,
-        WEBHOOK_PROBLEMS,
-        DOMAIN_PROBLEMS,
-        GUEST_PROBLEMS,
-        ANSWER_PROBLEMS,
-        TASK_PROBLEMS,
-        COPY_PROBLEMS,
-        RUNTIME_PROBLEMS,
-        NODE_PROBLEMS,
-        VOTER_PROBLEMS,
-        DIGEST_PROBLEMS,
-        ABSENCE_PROBLEMS,
-        CLOCK_PROBLEMS,
-        CRASH_PROBLEMS,
-        SHARE_PROBLEMS,
-    ]
-    .map(|path| without_tests(&read(path)).to_owned());
-    assert_same("problems.md", &first_column(&page), &codes(&source.concat(), '"'));
-    let described = fleet_proto::problems::KINDS.iter().map(|kind| kind.reason).collect();
-    assert_same("problems.md", &first_column(&page), &described);
+fn every_listed_problem_is_used() {
+    let code = code_with_errors();
+    let is_end = |c: char| !c.is_ascii_uppercase() && c != '_';
+    let used: BTreeSet<&str> =
+        code.split("reasons::").skip(1).filter_map(|rest| rest.split(is_end).next()).collect();
+    for kind in fleet_proto::problems::KINDS {
+        assert!(used.contains(kind.reason), "nothing finds the problem {}", kind.reason);
+    }
 }
 
 #[test]

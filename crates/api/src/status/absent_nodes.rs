@@ -8,6 +8,7 @@ use fleet_control::{
 use fleet_core::{Node, NodeStatus, State, model::ConditionKind};
 use fleet_proto::{
     convert::health::{OUT_OF_FILES, lacks_files},
+    problems::reasons,
     v1::Problem,
 };
 use fleet_types::{HostPort, NodeId};
@@ -67,7 +68,7 @@ fn of_fenced(state: &State, node: &Node, contact: Contact<'_>, leader: &Node) ->
         }
     };
     let message = format!("node {} ({}) {why} and was fenced; {what}", node.id, node.name);
-    problem("NODE_FENCED", message, action)
+    problem(reasons::NODE_FENCED, message, action)
 }
 
 fn of_moved(node: &Node, new: Option<&HostPort>) -> Problem {
@@ -81,7 +82,7 @@ fn of_moved(node: &Node, new: Option<&HostPort>) -> Problem {
         "run `fleet-cluster set-address {new}` on {name}, with `--peer OLD=NEW` for each other \
          voter that has moved"
     );
-    problem("NODE_MOVED", message, &action)
+    problem(reasons::NODE_MOVED, message, &action)
 }
 
 /// Returns the problems of moved and of fenced nodes. `unreached` says why the `leader` cannot call

@@ -15,7 +15,7 @@ use fleet_control::{
     lease::table::Leases,
 };
 use fleet_core::{Desired, State, scheduler::pending::waits_for_home};
-use fleet_proto::v1::Problem;
+use fleet_proto::{problems::reasons, v1::Problem};
 use fleet_types::{AgentId, FleetName, SecretName};
 use tokio::task::yield_now;
 
@@ -76,7 +76,8 @@ impl AgentCounts {
             self.absences.follow_queue(observed, agent, &condition);
             let absence = self.absences.note(&self.leases, agent, &condition);
             let mut found = problems::of_agent(state, observed, agent, &condition, absence);
-            if let Some(pending) = found.first_mut().filter(|it| it.reason == "AGENT_PENDING")
+            if let Some(pending) =
+                found.first_mut().filter(|it| it.reason == reasons::AGENT_PENDING)
                 && waits_for_home(agent)
             {
                 HomeWait::of(state, &self.copies, agent).explain(pending);

@@ -7,7 +7,7 @@ use fleet_core::{
     Agent, AgentSpec, Fleet, State,
     model::{Budget, Models, Tally, allows_model, split_fallback},
 };
-use fleet_proto::{resource, v1::Problem};
+use fleet_proto::{problems::reasons, resource, v1::Problem};
 use fleet_runtime::clock;
 use fleet_types::{Day, FleetName};
 
@@ -34,8 +34,8 @@ fn of_budgets(standing: &Standing, today: Day) -> Option<Problem> {
     };
     let (reason, effect): (&str, String) = match percent(&budget) {
         ..WARNING_PERCENT => return None,
-        100.. => ("BUDGET_SPENT", format!("are refused until 00:00 UTC{end}")),
-        _ => ("BUDGET_LOW", "will be refused at the end".into()),
+        100.. => (reasons::BUDGET_SPENT, format!("are refused until 00:00 UTC{end}")),
+        _ => (reasons::BUDGET_LOW, "will be refused at the end".into()),
     };
     let (kind, name, subject): (&str, String, String) = match agent {
         Some(id) => ("agent", id.to_string(), resource::agent(id)),
@@ -112,7 +112,10 @@ impl Api {
                 agent.id,
                 listed(&models)
             );
-            about(resource::agent(&agent.id), problem("PRICE_MISSING", message, &add_price(fleet)))
+            about(
+                resource::agent(&agent.id),
+                problem(reasons::PRICE_MISSING, message, &add_price(fleet)),
+            )
         })
     }
 
@@ -135,7 +138,7 @@ impl Api {
             fleet.name,
             listed(&models)
         );
-        let found: Problem = problem("USAGE_UNPRICED", message, &add_price(fleet));
+        let found: Problem = problem(reasons::USAGE_UNPRICED, message, &add_price(fleet));
         (!models.is_empty()).then(|| about(resource::fleet(&fleet.name), found))
     }
 

@@ -11,6 +11,7 @@ use fleet_core::{
 };
 use fleet_proto::{
     convert::api::timestamp,
+    problems::reasons,
     resource,
     v1::{Problem, problem::Cause},
 };
@@ -18,8 +19,14 @@ use fleet_raft::Stalls;
 use fleet_types::NodeId;
 
 /// The problems that take a node out of the cluster. Each one explains the later ones of its node.
-const OUTAGES: [&str; 6] =
-    ["NODE_MOVED", "NODE_SICK", "NODE_UNREACHABLE", "NODE_REFUSED", "NODE_FENCED", "VOTER_STALLED"];
+const OUTAGES: [&str; 6] = [
+    reasons::NODE_MOVED,
+    reasons::NODE_SICK,
+    reasons::NODE_UNREACHABLE,
+    reasons::NODE_REFUSED,
+    reasons::NODE_FENCED,
+    reasons::VOTER_STALLED,
+];
 
 pub(super) fn node_of<'a>(state: &'a State, problem: &Problem) -> Option<&'a Node> {
     state.nodes().get(&NodeId(problem.subject.strip_prefix("nodes/")?.parse().ok()?))
@@ -34,7 +41,7 @@ pub(super) fn agent_of<'a>(state: &'a State, problem: &Problem) -> Option<&'a Ag
 fn rank(node: &Node, problem: &Problem) -> Option<usize> {
     let is_out =
         node.health.is_cut_off() || node.health.condition(ConditionKind::DiskFailed).is_some();
-    OUTAGES.iter().position(|it| *it == problem.reason && (is_out || *it != "NODE_SICK"))
+    OUTAGES.iter().position(|it| *it == problem.reason && (is_out || *it != reasons::NODE_SICK))
 }
 
 /// The problems that can be causes, by their nodes.
@@ -61,9 +68,9 @@ impl<'a> Causes<'a> {
 
     fn of_node(&self, node: &Node, problem: &Problem) -> Option<&'a Problem> {
         let own: usize = match problem.reason.as_str() {
-            "NODE_DISK_LOW" => return self.sickness(node, ConditionKind::DiskFull),
+            reasons::NODE_DISK_LOW => return self.sickness(node, ConditionKind::DiskFull),
             // These follow only from the three faults that keep calls from the node.
-            "PORT_BLOCKED" | "NODE_DRAINING" | "NODE_JOINING" => 3,
+            reasons::PORT_BLOCKED | reasons::NODE_DRAINING | reasons::NODE_JOINING => 3,
             _ => rank(node, problem)?,
         };
         self.outages.get(&node.id).filter(|(first, _)| *first < own).map(|(_, cause)| *cause)
@@ -71,18 +78,22 @@ impl<'a> Causes<'a> {
 
     fn of_agent(&self, agent: &Agent, problem: &Problem) -> Option<&'a Problem> {
         // A voter that takes no entries still runs agents and keeps copies.
-        let outage = |node| self.outage(node).filter(|it| it.reason != "VOTER_STALLED");
+        let outage = |node| self.outage(node).filter(|it| it.reason != reasons::VOTER_STALLED);
         let own = || outage(agent.placement.as_ref()?.node);
         match problem.reason.as_str() {
-            "HOME_BEHIND" | "HOME_UNKEPT" | "ANSWERS_UNCOPIED" if !problem.is_loss => {
+            reasons::HOME_BEHIND | reasons::HOME_UNKEPT | reasons::ANSWERS_UNCOPIED
+                if !problem.is_loss =>
+            {
                 own().or_else(|| outage(self.copies.keeper(agent)?))
             }
-            "AGENT_UNKNOWN" => own(),
-            "AGENT_NOT_SERVING" => own().or_else(|| {
+            reasons::AGENT_UNKNOWN => own(),
+            reasons::AGENT_NOT_SERVING => own().or_else(|| {
                 let node = self.state.node_without_provider(agent)?;
                 self.sickness(node, ConditionKind::ProviderUnreachable)
             }),
-            "AGENT_PENDING" if waits_for_home(agent) || waits_for_its_node(self.state, agent) => {
+            reasons::AGENT_PENDING
+                if waits_for_home(agent) || waits_for_its_node(self.state, agent) =>
+            {
                 outage(self.state.home_of(&agent.id)?)
             }
             _ => None,
@@ -90,7 +101,7 @@ impl<'a> Causes<'a> {
     }
 
     fn of(&self, problem: &Problem) -> Option<&'a Problem> {
-        if problem.reason == "NO_SPARE_VOTER" {
+        if problem.reason == reasons::NO_SPARE_VOTER {
             let voters = self.state.nodes().values().filter(|node| node.role == Role::Voter);
             let is_down =
                 |it: &&Node| it.status != NodeStatus::Active || self.stalls.voters.contains(&it.id);
@@ -105,9 +116,11 @@ impl<'a> Causes<'a> {
 
 /// Returns the advice of the cause, if the problem's own advice would lead astray.
 fn advice(problem: &Problem, cause: &Problem) -> Option<String> {
-    let is_final: bool = matches!(cause.reason.as_str(), "NODE_MOVED" | "NODE_SICK");
-    let has_own_way: bool =
-        matches!(problem.reason.as_str(), "NO_SPARE_VOTER" | "AGENT_PENDING" | "AGENT_NOT_SERVING");
+    let is_final: bool = matches!(cause.reason.as_str(), reasons::NODE_MOVED | reasons::NODE_SICK);
+    let has_own_way: bool = matches!(
+        problem.reason.as_str(),
+        reasons::NO_SPARE_VOTER | reasons::AGENT_PENDING | reasons::AGENT_NOT_SERVING
+    );
     (is_final && !has_own_way).then(|| format!("{}: {}", cause.title, cause.action))
 }
 
@@ -117,7 +130,7 @@ pub(crate) fn link(state: &State, copies: &Copies, stalls: &Stalls, problems: &m
         Causes { state, copies, stalls, outages: BTreeMap::new(), sicknesses: BTreeMap::new() };
     for problem in &*problems {
         let Some(node) = node_of(state, problem) else { continue };
-        if problem.reason == "NODE_SICK" {
+        if problem.reason == reasons::NODE_SICK {
             causes.sicknesses.insert(node.id, problem);
         }
         if let Some(rank) = rank(node, problem)
@@ -142,16 +155,16 @@ pub(crate) fn link(state: &State, copies: &Copies, stalls: &Stalls, problems: &m
 /// Gives a problem the time of its beginning, if the log has that time.
 pub(crate) fn date(state: &State, problem: &mut Problem) {
     let start = || match problem.reason.as_str() {
-        "NODE_FENCED" => node_of(state, problem)?.health.absent_since,
-        "NODE_SICK" => {
+        reasons::NODE_FENCED => node_of(state, problem)?.health.absent_since,
+        reasons::NODE_SICK => {
             let conditions = node_of(state, problem)?.health.conditions.iter();
             conditions.filter(|it| it.kind.is_sickness()).map(|it| it.since).min()
         }
-        "AGENT_UNREADY"
-        | "AGENT_CRASH_LOOPING"
-        | "AGENT_NOT_SERVING"
-        | "AGENT_CHANNEL_DOWN"
-        | "AGENT_MESSAGES_FAILING" => agent_of(state, problem)?.failure()?.since,
+        reasons::AGENT_UNREADY
+        | reasons::AGENT_CRASH_LOOPING
+        | reasons::AGENT_NOT_SERVING
+        | reasons::AGENT_CHANNEL_DOWN
+        | reasons::AGENT_MESSAGES_FAILING => agent_of(state, problem)?.failure()?.since,
         _ => None,
     };
     problem.start_time = start().map(timestamp);

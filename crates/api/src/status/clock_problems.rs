@@ -2,7 +2,7 @@
 
 use fleet_control::{leader::cluster::links::Findings, network::ports};
 use fleet_core::{EventKind, State, model::NodeNews};
-use fleet_proto::v1::Problem;
+use fleet_proto::{problems::reasons, v1::Problem};
 use fleet_types::{NodeId, Timestamp};
 
 use super::problems::{about_node, called, of_backups, problem};
@@ -15,7 +15,7 @@ pub(crate) fn find(state: &State, found: &Findings) -> Vec<Problem> {
         let node = called(state, *id)?;
         let message =
             format!("the clock of {node} is so wrong that the node refuses all certificates");
-        Some(about_node(*id, problem("CLOCKS_DIFFER", message, action)))
+        Some(about_node(*id, problem(reasons::CLOCKS_DIFFER, message, action)))
     });
     let differing = found.clocks_ahead_ms.iter().filter_map(|(id, ahead_ms)| {
         let node = state.nodes().get(id)?;
@@ -32,7 +32,7 @@ pub(crate) fn find(state: &State, found: &Findings) -> Vec<Problem> {
             message += "; either of them may be wrong, because no majority of the clocks agrees";
             title = format!("the clocks of {} and {} differ", node.name, usual.name);
         }
-        Some(about_node(*id, Problem { title, ..problem("CLOCKS_DIFFER", message, action) }))
+        Some(about_node(*id, Problem { title, ..problem(reasons::CLOCKS_DIFFER, message, action) }))
     });
     refusing.chain(differing).collect()
 }

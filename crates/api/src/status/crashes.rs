@@ -6,7 +6,7 @@ use fleet_core::{
     model::Crashes,
     scheduler::condition::{Condition, Reason},
 };
-use fleet_proto::v1::Problem;
+use fleet_proto::{problems::reasons, v1::Problem};
 use fleet_runtime::clock;
 use fleet_types::Timestamp;
 
@@ -41,5 +41,5 @@ pub(super) fn of_agent(
          crash ends this",
         minutes(crashes.calm_ms())
     );
-    Some(problem("AGENT_CRASHING", message, &action))
+    Some(problem(reasons::AGENT_CRASHING, message, &action))
 }

@@ -1,7 +1,7 @@
 //! Names the voters whose stored state differs from that of the others.
 
 use fleet_core::State;
-use fleet_proto::v1::Problem;
+use fleet_proto::{problems::reasons, v1::Problem};
 use fleet_raft::Difference;
 
 use super::problems::{about_node, problem};
@@ -25,7 +25,7 @@ fn of_voter(state: &State, difference: Difference) -> Option<Problem> {
          again, drain and remove the node, keep its data directory under another name for a bug \
          report, and `fleet-cluster join` again"
     );
-    Some(about_node(voter, problem("VOTER_DIFFERS", message, &action)))
+    Some(about_node(voter, problem(reasons::VOTER_DIFFERS, message, &action)))
 }
 
 /// Returns one problem for each of the `differences`.

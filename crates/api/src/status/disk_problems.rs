@@ -5,7 +5,7 @@ use fleet_control::{
     leader::homes::copies::{Copies, Lagging},
 };
 use fleet_core::{Agent, Node, NodeReport, NodeStatus, State};
-use fleet_proto::{host::DiskRoom, resource, v1::Problem};
+use fleet_proto::{host::DiskRoom, problems::reasons, resource, v1::Problem};
 use fleet_types::{AgentId, units::rounded_size};
 
 use super::{
@@ -41,7 +41,7 @@ pub(crate) fn of_nodes(state: &State, copies: &Copies) -> Vec<Problem> {
         let details: String = copies.room_of(node.id).as_ref().map(describe).unwrap_or_default();
         let message: String =
             format!("node {} ({}): {}{details}", node.id, node.name, NodeReport::LOW_DISK);
-        about_node(node.id, problem("NODE_DISK_LOW", message, &remedy(NodeReport::LOW_DISK)))
+        about_node(node.id, problem(reasons::NODE_DISK_LOW, message, &remedy(NodeReport::LOW_DISK)))
     };
     state.nodes().values().filter(is_short).map(of_node).collect()
 }
@@ -54,7 +54,10 @@ pub(crate) fn of_homes(copies: &Copies, caller: &Caller) -> Vec<Problem> {
             rounded_size(bytes)
         );
         let action: &str = "remove files of the agent, or make room on another node";
-        Problem { subject: resource::agent(&agent), ..problem("HOME_NO_ROOM", message, action) }
+        Problem {
+            subject: resource::agent(&agent),
+            ..problem(reasons::HOME_NO_ROOM, message, action)
+        }
     };
     copies.too_large().into_iter().filter(|(id, _)| caller.sees(&id.fleet)).map(of_agent).collect()
 }
@@ -68,9 +71,9 @@ pub(crate) fn of_large_homes(lagging: &Lagging, caller: &Caller) -> Vec<Problem>
     let unbuilt: &str = "give that node the tools and the network that the build needs; until \
                          then, a failover waits for the build";
     let kinds = [
-        ("HOME_NOT_COPYABLE", &lagging.uncopyable, "gets no current copy", uncopyable),
-        ("HOME_SLOW", &lagging.slow, "answers slowly", slow),
-        ("BUILD_UNKEPT", &lagging.unbuilt, "has no build on its keeper", unbuilt),
+        (reasons::HOME_NOT_COPYABLE, &lagging.uncopyable, "gets no current copy", uncopyable),
+        (reasons::HOME_SLOW, &lagging.slow, "answers slowly", slow),
+        (reasons::BUILD_UNKEPT, &lagging.unbuilt, "has no build on its keeper", unbuilt),
     ];
     let mut problems: Vec<Problem> = Vec::new();
     for (reason, agents, effect, action) in kinds {
@@ -92,7 +95,7 @@ pub(crate) fn of_damaged_disks(state: &State, copies: &Copies) -> Vec<Problem> {
                       that node's data directory";
         Some(about_node(
             *id,
-            problem("NODE_DISK_DAMAGE", format!("node {id} ({name}) {damage}"), action),
+            problem(reasons::NODE_DISK_DAMAGE, format!("node {id} ({name}) {damage}"), action),
         ))
     };
     state.nodes().values().filter_map(of_node).collect()
@@ -104,7 +107,7 @@ pub(crate) fn of_damaged_homes(state: &State, copies: &Copies, caller: &Caller) 
         let message = format!("agent {id}: a file in its HOME has changed without a write");
         let action = "a move to its keeper brings the sound file back; if the agent stays, use \
                       `fleet-cluster agent move`, or `fleet-cluster agent home restore`";
-        about(resource::agent(id), problem("HOME_DAMAGED", message, action))
+        about(resource::agent(id), problem(reasons::HOME_DAMAGED, message, action))
     };
     copies
         .with_damaged_homes(state)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use fleet_proto::{
     convert::api::timestamp,
+    problems::reasons,
     v1::{Domain, GetDomainResponse, HostNameStatus, Problem},
 };
 use fleet_types::Timestamp;
@@ -23,11 +24,11 @@ fn of_host_name(shown: &HostNameStatus, now: Timestamp) -> Option<Problem> {
     let why: &str = if failure.is_empty() { "an order is under way" } else { failure };
     let (reason, message) = match expire_time.filter(|it| it.seconds > timestamp(now).seconds) {
         Some(end) if !failure.is_empty() => (
-            "HOST_NAME_RENEWAL_FAILING",
+            reasons::HOST_NAME_RENEWAL_FAILING,
             format!("the certificate of {host} ends at {end}, and its renewal fails: {why}"),
         ),
         None if *ordering || !failure.is_empty() => {
-            ("HOST_NAME_DOWN", format!("{host} has no valid certificate: {why}"))
+            (reasons::HOST_NAME_DOWN, format!("{host} has no valid certificate: {why}"))
         }
         _ => return None,
     };
@@ -44,7 +45,7 @@ fn of_domain(shown: &GetDomainResponse, now: Timestamp) -> Option<Problem> {
         let action = "name the files of such a certificate in config.toml, and restart that daemon; \
                       `fleet-cluster domain get` checks at once";
         let failure = Some(shown.failure.clone()).filter(|it| !it.is_empty());
-        return failure.map(|it| problem("DOMAIN_DOWN", it, action));
+        return failure.map(|it| problem(reasons::DOMAIN_DOWN, it, action));
     }
     let action = "check that the leader reaches the authority, and that port 443 of each address \
                   of the name leads to a serving node; the leader keeps trying, and \
@@ -52,8 +53,8 @@ fn of_domain(shown: &GetDomainResponse, now: Timestamp) -> Option<Problem> {
     let why = if shown.failure.is_empty() { "an order is under way" } else { &shown.failure };
     let Some(end) = shown.expire_time.filter(|it| it.seconds > timestamp(now).seconds) else {
         let message = format!("{host} has no valid certificate: {why}");
-        return Some(problem("DOMAIN_DOWN", message, action));
+        return Some(problem(reasons::DOMAIN_DOWN, message, action));
     };
     let message = format!("the certificate of {host} ends at {end}, and its renewal fails: {why}");
-    (!shown.failure.is_empty()).then(|| problem("RENEWAL_FAILING", message, action))
+    (!shown.failure.is_empty()).then(|| problem(reasons::RENEWAL_FAILING, message, action))
 }

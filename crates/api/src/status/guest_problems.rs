@@ -11,6 +11,7 @@ use fleet_control::{
 use fleet_core::{Agent, Desired, State};
 use fleet_proto::{
     convert::tell,
+    problems::reasons,
     providers, resource,
     v1::{ChannelStatus, Problem},
 };
@@ -89,9 +90,9 @@ pub(super) fn of_agent(observed: &Observed, agent: &Agent) -> [Option<Problem>; 
         Some(problem(reason, format!("agent {}: {finding}", agent.id), action))
     };
     [
-        agent.spec.bot.as_ref().and_then(|_| find("GUESTS_UNANSWERED", judge)),
-        find("INBOX_DAMAGED", damaged_file),
-        find("CHANNEL_ACCOUNT_FAULT", account_fault),
+        agent.spec.bot.as_ref().and_then(|_| find(reasons::GUESTS_UNANSWERED, judge)),
+        find(reasons::INBOX_DAMAGED, damaged_file),
+        find(reasons::CHANNEL_ACCOUNT_FAULT, account_fault),
     ]
 }
 
@@ -125,7 +126,7 @@ pub(crate) fn of_models(state: &State, meters: &Meters, caller: &Caller) -> Vec<
             ),
         };
         let message = format!("on {date}, the provider shuts down {model}, {role}");
-        Some(about(resource::fleet(&fleet), problem("MODEL_ENDS", message, action)))
+        Some(about(resource::fleet(&fleet), problem(reasons::MODEL_ENDS, message, action)))
     };
     meters.shutdown_dates().into_iter().filter_map(describe).collect()
 }
@@ -148,7 +149,7 @@ pub(crate) fn of_results(state: &State, caller: &Caller) -> Vec<Problem> {
             format!("the result of task {fleet}/{} has not reached its place: {why}", task.id);
         let action =
             "`fleet-cluster task get` shows the result and the place; this ends after 2 hours";
-        about(resource::fleet(fleet), problem("RESULT_UNDELIVERED", message, action))
+        about(resource::fleet(fleet), problem(reasons::RESULT_UNDELIVERED, message, action))
     });
     problems.collect()
 }
@@ -171,8 +172,10 @@ impl Api {
             if let Some((count, _)) = waits {
                 let message = format!("guests who wait for a person at {id}: {count}");
                 let action = format!("`fleet-cluster conversation list {id}` shows them first");
-                problems
-                    .push(about(resource::agent(id), problem("GUESTS_WAITING", message, &action)));
+                problems.push(about(
+                    resource::agent(id),
+                    problem(reasons::GUESTS_WAITING, message, &action),
+                ));
             }
             let has_chat = bot
                 .channels
@@ -211,7 +214,7 @@ impl Api {
                 };
                 problems.push(about(
                     resource::agent(id),
-                    problem("OWNER_UNREACHABLE", message, action),
+                    problem(reasons::OWNER_UNREACHABLE, message, action),
                 ));
             }
         }

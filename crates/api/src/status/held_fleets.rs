@@ -2,7 +2,7 @@
 
 use fleet_control::{auth::caller::Caller, leader::Observed};
 use fleet_core::State;
-use fleet_proto::{resource, v1::Problem};
+use fleet_proto::{problems::reasons, resource, v1::Problem};
 
 use super::problems::{about, problem};
 use crate::home::node_name;
@@ -19,7 +19,10 @@ pub(crate) fn find(state: &State, observed: &Observed, caller: &Caller) -> Vec<P
         let describe = |(node, pools)| format!("{pools} on node {}", node_name(state, node));
         let pools: Vec<String> = nodes.into_iter().map(describe).collect();
         let message: String = format!("fleet {fleet} has used up its share: {}", pools.join("; "));
-        problems.push(about(resource::fleet(&fleet), problem("FLEET_HELD_BACK", message, action)));
+        problems.push(about(
+            resource::fleet(&fleet),
+            problem(reasons::FLEET_HELD_BACK, message, action),
+        ));
     }
     problems
 }

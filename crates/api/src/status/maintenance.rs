@@ -11,7 +11,7 @@ use fleet_core::{
         pending::{waits_for_home, waits_for_its_node},
     },
 };
-use fleet_proto::v1::Problem;
+use fleet_proto::{problems::reasons, v1::Problem};
 use fleet_text::words::number_of;
 
 use super::{
@@ -47,7 +47,11 @@ impl Api {
         let step = |words: &str, detail: &str, action: &str, verb: &str| Problem {
             title: format!("{name} {words}"),
             command: format!("fleet-cluster node {verb} {name}"),
-            ..problem("NODE_DRAINING", format!("node {id} ({name}) {words}; {detail}"), action)
+            ..problem(
+                reasons::NODE_DRAINING,
+                format!("node {id} ({name}) {words}; {detail}"),
+                action,
+            )
         };
         let open: String = format!("`fleet-cluster node uncordon {name}`");
         let idle: &str = "it takes no agents";
@@ -102,10 +106,10 @@ fn would_help(state: &State, problem: &Problem, closed: &Node) -> bool {
             == Verdict::Hindered(vec![Obstacle::NotOpen(closed.schedulable)])
     };
     match problem.reason.as_str() {
-        "NODE_FENCED" | "NODE_CROWDED" | "NODE_MEMORY_LOW" => {
+        reasons::NODE_FENCED | reasons::NODE_CROWDED | reasons::NODE_MEMORY_LOW => {
             node_of(state, problem).is_some_and(|it| it.schedulable == Schedulable::Open)
         }
-        "AGENT_PENDING" => agent_of(state, problem)
+        reasons::AGENT_PENDING => agent_of(state, problem)
             .is_some_and(|it| !waits_for_home(it) && !waits_for_its_node(state, it) && suits(it)),
         _ => false,
     }
@@ -116,7 +120,7 @@ pub(crate) fn advise(state: &State, problems: &mut [Problem]) {
     let closed = state.nodes().values().filter(|it| it.schedulable != Schedulable::Open);
     let closed = closed.filter(|it| runs(it)).take(EXAMINED_MAX).collect::<Vec<_>>();
     for problem in problems {
-        if problem.reason == "NODE_FENCED"
+        if problem.reason == reasons::NODE_FENCED
             && let Some(Node { name, schedulable: Schedulable::Draining, .. }) =
                 node_of(state, problem)
         {

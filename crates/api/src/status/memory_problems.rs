@@ -6,6 +6,7 @@ use fleet_control::leader::Observed;
 use fleet_core::{Agent, Node, State, model::Idle};
 use fleet_proto::{
     node_report::{NO_SWAPPINESS, NOT_ENCRYPTED, RAISE_SWAPPINESS},
+    problems::reasons,
     v1::{NodeMemory, Problem},
 };
 use fleet_types::{AgentId, NodeId, limits::RESTING_REQUESTS_MAX, units::rounded_size as size};
@@ -63,7 +64,7 @@ fn of_counted_swap(
         let message = format!("{name} was given agents for swap that it has lost: {now}");
         let action = "turn its swap on again; or `fleet-cluster node drain` the node, and restart its daemon";
         let action: &str = if why == NO_SWAPPINESS { RAISE_SWAPPINESS } else { action };
-        return Some(problem("SWAP_LOST", message, action));
+        return Some(problem(reasons::SWAP_LOST, message, action));
     }
     // Without any swap, only an owner who has asked for rest misses something.
     let has_swap = why.is_empty() || why.contains(NOT_ENCRYPTED) || why == NO_SWAPPINESS;
@@ -84,7 +85,7 @@ fn of_counted_swap(
         ),
     };
     Some(problem(
-        "SWAP_UNUSED",
+        reasons::SWAP_UNUSED,
         format!("{name} cannot save the memory of idle agents: {why}"),
         action,
     ))
@@ -105,7 +106,7 @@ fn of_node(
         );
         let action =
             "find the largest agents with `fleet-cluster top`; limit or move them, or add swap";
-        problem("NODE_MEMORY_LOW", message, action)
+        problem(reasons::NODE_MEMORY_LOW, message, action)
     });
     let crowded = (memory.agents_waiting > 0).then(|| {
         let message = format!(
@@ -113,7 +114,7 @@ fn of_node(
             memory.agents_waiting
         );
         let action = "`agent list -o wide` shows who waits; restarts only add work; if this recurs, add cores or nodes";
-        problem("NODE_CROWDED", message, action)
+        problem(reasons::NODE_CROWDED, message, action)
     });
     let is_full = memory.swap_used_bytes * 100 > memory.swap_bytes * SWAP_FULL_PERCENT;
     let full = is_full.then(|| {
@@ -123,7 +124,7 @@ fn of_node(
             size(memory.swap_bytes)
         );
         problem(
-            "SWAP_FULL",
+            reasons::SWAP_FULL,
             message,
             "add swap, or `fleet-cluster agent move` agents to other nodes",
         )
@@ -135,7 +136,7 @@ fn of_node(
             "{name} uses more than half of its {} of swap, so Linux writes unchanged pages again",
             size(memory.swap_bytes)
         );
-        problem("SWAP_TIGHT", message, "add swap, which halves the writes for an answer")
+        problem(reasons::SWAP_TIGHT, message, "add swap, which halves the writes for an answer")
     });
     let spent = memory.swap_budget_spent.then(|| {
         let message = format!(
@@ -143,7 +144,7 @@ fn of_node(
             size(memory.swap_written_day_bytes), size(memory.swap_budget_bytes)
         );
         let action = "give the node fewer agents or more memory; or raise `swap_bytes_per_day` if its disk can bear that";
-        problem("SWAP_BUDGET_SPENT", message, action)
+        problem(reasons::SWAP_BUDGET_SPENT, message, action)
     });
     [low, crowded, full, tight, spent, of_counted_swap(wishes, node, memory, &name)]
         .into_iter()
@@ -168,7 +169,7 @@ fn of_places(state: &State, observed: &Observed, node: &Node) -> Option<Problem>
     );
     let action: &str =
         "`fleet-cluster top` shows the agents that run; if this recurs, add memory or nodes";
-    Some(about_node(node.id, problem("NODE_PLACES_TAKEN", message, action)))
+    Some(about_node(node.id, problem(reasons::NODE_PLACES_TAKEN, message, action)))
 }
 
 /// Returns the problems of all nodes that report their memory.
@@ -195,6 +196,6 @@ pub(crate) fn of_agent(observed: &Observed, agent: &Agent) -> Option<Problem> {
             agent.id, used_bytes >> 20, requests.memory_bytes >> 20
         );
         let action = "if the agent leaks, restart it and give it a limit with `--memory`; otherwise raise `--request-memory`";
-        problem("AGENT_OUTGROWN", message, action)
+        problem(reasons::AGENT_OUTGROWN, message, action)
     })
 }

@@ -20,6 +20,7 @@ use fleet_core::{
 use fleet_proto::{
     convert::api::pending,
     node_report::{LOW_DISK, WEBHOOK_CERTIFICATE_ENDS, WEBHOOKS_DOWN},
+    problems::reasons,
     resource,
     v1::Problem,
 };
@@ -68,7 +69,7 @@ pub(crate) fn of_balance() -> Problem {
     let message =
         "the nodes stay uneven, because the agents that would have to move are never idle";
     problem(
-        "NODES_UNEVEN",
+        reasons::NODES_UNEVEN,
         message.into(),
         "`fleet-cluster rebalance` moves them, which restarts them",
     )
@@ -79,7 +80,7 @@ pub(crate) fn of_notifier(name: &NotifierName, why: &str) -> Problem {
     let message = format!("notifier {name} cannot send: {why}");
     let action =
         "the leader keeps trying; if the address is wrong, delete the notifier and add it again";
-    about(format!("notifiers/{name}"), problem("NOTIFIER_FAILING", message, action))
+    about(format!("notifiers/{name}"), problem(reasons::NOTIFIER_FAILING, message, action))
 }
 
 /// Returns the problem of a leader whose loops hang or keep failing.
@@ -98,7 +99,7 @@ pub(crate) fn of_loops(
         format!("on the leader {}, {}", state.nodes().get(&leader)?.name, loops.join("; "));
     let action = "read `journalctl -u fleet-cluster` on that node; `systemctl restart \
                   fleet-cluster` there starts the loops again";
-    Some(about_node(leader, problem("LEADER_STUCK", message, action)))
+    Some(about_node(leader, problem(reasons::LEADER_STUCK, message, action)))
 }
 
 /// Returns the problems of the cluster and its nodes, most urgent first.
@@ -123,7 +124,7 @@ pub(crate) fn find(
             _ => format!("more than {} % of the nodes are lost", policy.lost_percent()),
         };
         found.push(problem(
-            "MOVES_PAUSED",
+            reasons::MOVES_PAUSED,
             format!(
                 "agents of lost nodes are not placed elsewhere, because {why}; {held} agents wait"
             ),
@@ -134,7 +135,7 @@ pub(crate) fn find(
         let message =
             format!("the cluster refuses to register node {} ({}): {why}", node.id, node.name);
         let action = "fix its configuration, then `systemctl restart fleet-cluster` there";
-        found.push(about_node(node.id, problem("NODE_REFUSED", message, action)));
+        found.push(about_node(node.id, problem(reasons::NODE_REFUSED, message, action)));
     }
     for (node, why) in
         unreachable.iter().filter_map(|(id, why)| Some((state.nodes().get(id)?, why)))
@@ -145,7 +146,7 @@ pub(crate) fn find(
             node.id, node.name, node.address.peer
         );
         let action = "open the node's three ports; `fleet-cluster doctor` on the node tries them";
-        found.push(about_node(node.id, problem("NODE_UNREACHABLE", message, action)));
+        found.push(about_node(node.id, problem(reasons::NODE_UNREACHABLE, message, action)));
     }
     let unstable = unstable.iter().filter_map(|(id, why)| Some((state.nodes().get(id)?, why)));
     found.extend(unstable.map(|(node, why)| about_node(node.id, unstable_node(node, why))));
@@ -168,7 +169,7 @@ fn awaited(state: &State) -> Option<Problem> {
         );
         let action = "start the daemon there; if the machine has no power, `fleet-cluster node \
                       confirm-dead` it; otherwise the agents start after an hour, except for pinned ones";
-        problem("NODES_AWAITED", message, action)
+        problem(reasons::NODES_AWAITED, message, action)
     })
 }
 
@@ -181,7 +182,7 @@ pub(crate) fn of_certificates(ends: Timestamp, now: Timestamp) -> Option<Problem
     (ends <= now.plus_ms(CERTIFICATES_MS)).then(|| {
         let days = ends.0.saturating_sub(now.0) / (24 * 3_600 * 1_000);
         problem(
-            "CERTIFICATES_END",
+            reasons::CERTIFICATES_END,
             format!("the certificates of all nodes and operators expire in {days} days, and then the cluster stops"),
             "create a new cluster before that, as after the loss of a majority; if the date is wrong, \
              correct this node's clock",
@@ -210,7 +211,7 @@ pub(crate) fn of_backups(state: &State, age_ms: impl FnOnce() -> u64) -> Option<
     };
     let action = "set a target with `fleet-cluster backup to LOCATION`, or state that you want \
                   none with `fleet-cluster backup off`";
-    Some(problem("BACKUP_OLD", message.into(), action))
+    Some(problem(reasons::BACKUP_OLD, message.into(), action))
 }
 
 /// Time that a backup may take beyond two intervals before `status` warns, in milliseconds.
@@ -227,7 +228,7 @@ pub(crate) fn of_target(backups: &Backups, now: Timestamp) -> Vec<Problem> {
         let message = format!("the latest backup to {location} has a problem: {}", run.problem);
         let action = "mend the cause, then `fleet-cluster backup now`; `fleet-cluster backup to` \
                       sets other credentials or another target";
-        problem("BACKUP_FAILING", message, action)
+        problem(reasons::BACKUP_FAILING, message, action)
     });
     let allowed_ms = 2_000 * u64::from(backups.target.interval_s) + BACKUP_GRACE_MS;
     let times = [backups.complete, backups.since].into_iter();
@@ -238,7 +239,7 @@ pub(crate) fn of_target(backups: &Backups, now: Timestamp) -> Vec<Problem> {
             format!("no backup of all HOMEs has reached {location} for {minutes} minutes");
         let action =
             "`fleet-cluster backup now` says why; a first large backup may still be running";
-        problem("BACKUP_STALE", message, action)
+        problem(reasons::BACKUP_STALE, message, action)
     });
     failing.into_iter().chain(stale).chain(of_damage(backups, now)).collect()
 }
@@ -250,7 +251,7 @@ fn of_damage(backups: &Backups, now: Timestamp) -> Option<Problem> {
     if backups.checks.has_unresolved_damage() {
         let message = format!("{location} has damage that may hurt any backup ({damage})");
         let action = "`fleet-cluster backup now` tries the repair again, and says why it fails";
-        return Some(problem("BACKUP_DAMAGED", message, action));
+        return Some(problem(reasons::BACKUP_DAMAGED, message, action));
     }
     if let Some(latest) = damaged.first() {
         let count: usize = damaged.len();
@@ -258,11 +259,15 @@ fn of_damage(backups: &Backups, now: Timestamp) -> Option<Problem> {
             format!("damaged backups at {location}: {count}, the latest is {latest} ({damage})");
         let action: &str = "`fleet-cluster backup check --from LOCATION --backup ID` names the hurt \
                             HOMEs; the target only grows until `fleet-cluster backup delete --damaged`";
-        return Some(problem("BACKUP_DAMAGED", message, action));
+        return Some(problem(reasons::BACKUP_DAMAGED, message, action));
     }
     (repaired.0 > 0 && repaired.0.abs_diff(now.0) < BACKUP_MS).then(|| {
         let message: String = format!("the cluster has repaired damage at {location} ({damage})");
-        problem("BACKUP_REPAIRED", message, "check the target's disks, and its rules for expiry")
+        problem(
+            reasons::BACKUP_REPAIRED,
+            message,
+            "check the target's disks, and its rules for expiry",
+        )
     })
 }
 
@@ -278,7 +283,7 @@ pub(crate) fn of_stalled_changes(observed: &Observed, caller: &Caller) -> Vec<Pr
             "repair the cause, or `fleet-cluster change undo {fleet} {number}`; otherwise the \
              change stops by itself"
         );
-        about_fleet(&fleet, problem("CHANGE_STALLED", message, &action))
+        about_fleet(&fleet, problem(reasons::CHANGE_STALLED, message, &action))
     });
     problems.collect()
 }
@@ -303,20 +308,20 @@ fn stopped_change(fleet: &FleetName, change: &Rollout) -> Problem {
         "correct the definition, or go on with `fleet-cluster change resume {fleet} {number}`, or go \
          back with `fleet-cluster change undo {fleet} {number}`"
     );
-    about_fleet(fleet, problem("CHANGE_STOPPED", message, action))
+    about_fleet(fleet, problem(reasons::CHANGE_STOPPED, message, action))
 }
 
 fn unstable_node(node: &Node, why: &Instability) -> Problem {
     let name = format!("node {} ({})", node.id, node.name);
     match why {
         Instability::Copied { holder, refused } => problem(
-            "NODE_COPIED",
+            reasons::NODE_COPIED,
             format!("two machines run as {name}: {holder} holds its lease, {refused} is refused"),
             "on the machine that is the copy, stop fleet-cluster and remove its data directory; then \
              `fleet-cluster join` it as a new node",
         ),
         Instability::Flapping(times) => problem(
-            "NODE_RESTLESS",
+            reasons::NODE_RESTLESS,
             format!(
                 "{name} lost its lease and registered again {times} times within a minute; its agents \
                  are killed each time"
@@ -353,14 +358,14 @@ fn of_node(state: &State, node: &Node, stuck: &[AgentId], found: &mut Vec<Proble
     match (node.status, node.schedulable) {
             (NodeStatus::Fenced, _) => {}
             (NodeStatus::Joining, _) => found.push(problem(
-                "NODE_JOINING",
+                reasons::NODE_JOINING,
                 format!("{name} was admitted, but has not registered yet"),
                 "start its daemon: `systemctl start fleet-cluster`; if the daemon runs, open the ports between the nodes",
             )),
             (_, Schedulable::Draining) if state.placed_on(node.id).len() > 0 => {
                 let left = number_of(state.placed_on(node.id).len(), "agent");
                 found.push(problem(
-                    "NODE_DRAINING",
+                    reasons::NODE_DRAINING,
                     format!("{name} is being drained, and still has {left}"),
                     &drain_advice(state, node, stuck),
                 ));
@@ -378,14 +383,14 @@ fn of_node(state: &State, node: &Node, stuck: &[AgentId], found: &mut Vec<Proble
         } else {
             "`fleet-cluster node release` the node when it is up again"
         };
-        found.push(problem("NODE_HELD", message, action));
+        found.push(problem(reasons::NODE_HELD, message, action));
     }
     let Some(report) = node.report.as_ref().filter(|_| node.status == NodeStatus::Active) else {
         return;
     };
     for why in &report.unfit {
         let message = format!("{name} gets no strict agents: {why}");
-        found.push(problem("NODE_UNFIT", message, &remedy(why)));
+        found.push(problem(reasons::NODE_UNFIT, message, &remedy(why)));
     }
     for why in report.degraded.iter().filter(|why| *why != LOW_DISK) {
         if let Some(problem) = of_webhooks(&name, why) {
@@ -393,14 +398,16 @@ fn of_node(state: &State, node: &Node, stuck: &[AgentId], found: &mut Vec<Proble
             continue;
         }
         let message = format!("{name} cannot keep every promise: {why}");
-        found.push(problem("NODE_DEGRADED", message, &remedy(why)));
+        found.push(problem(reasons::NODE_DEGRADED, message, &remedy(why)));
     }
 }
 
 /// Returns the problem for something that a node lacks, if that concerns its entry for webhooks.
 fn of_webhooks(node: &str, why: &str) -> Option<Problem> {
-    let reasons =
-        [(WEBHOOKS_DOWN, "WEBHOOKS_DOWN"), (WEBHOOK_CERTIFICATE_ENDS, "WEBHOOK_CERTIFICATE_ENDS")];
+    let reasons = [
+        (WEBHOOKS_DOWN, reasons::WEBHOOKS_DOWN),
+        (WEBHOOK_CERTIFICATE_ENDS, reasons::WEBHOOK_CERTIFICATE_ENDS),
+    ];
     let (_, reason) = reasons.into_iter().find(|(start, _)| why.starts_with(start))?;
     let action = "renew the files or free the address that [webhooks] names in config.toml there; the \
                   node notices that within seconds";
@@ -439,7 +446,7 @@ fn unknown(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem>
         );
         let action =
             "read the log of fleet-cluster there, and `fleet-cluster events --node` for that node";
-        problem("AGENT_UNKNOWN", message, action)
+        problem(reasons::AGENT_UNKNOWN, message, action)
     })
 }
 
@@ -447,18 +454,18 @@ fn unknown(state: &State, observed: &Observed, agent: &Agent) -> Option<Problem>
 fn of_fault(reason: Reason) -> Option<(&'static str, &'static str)> {
     Some(match reason {
         Reason::Parked => (
-            "AGENT_CRASH_LOOPING",
+            reasons::AGENT_CRASH_LOOPING,
             "read `fleet-cluster agent logs`, fix the agent, then `fleet-cluster agent restart` it",
         ),
         Reason::Exited | Reason::StartHindered | Reason::Unready => {
-            ("AGENT_UNREADY", "read `fleet-cluster agent logs`")
+            (reasons::AGENT_UNREADY, "read `fleet-cluster agent logs`")
         }
         Reason::ChannelFailing => (
-            "AGENT_CHANNEL_DOWN",
+            reasons::AGENT_CHANNEL_DOWN,
             "check the channel's token and its service; `fleet-cluster agent get` shows all channels",
         ),
         Reason::ChannelNotLinked => (
-            "AGENT_CHANNEL_DOWN",
+            reasons::AGENT_CHANNEL_DOWN,
             "link its account with `fleet-cluster agent login FLEET/AGENT CHANNEL`",
         ),
         _ => return None,
@@ -495,7 +502,7 @@ fn of_messages(agent: &Agent, condition: &Condition) -> [Option<Problem>; 2] {
     let failing = failing.map(|it| {
         let action = "`fleet-cluster agent send` shows the error; a reply, a change or a restart \
                       ends this, and `fleet-cluster change undo` takes a bad change back";
-        of_finding(agent, it, "AGENT_MESSAGES_FAILING", action)
+        of_finding(agent, it, reasons::AGENT_MESSAGES_FAILING, action)
     });
     let waiting = condition.find(&[Reason::Unresponsive, Reason::MessageUnanswered]).map(|it| {
         let action = if it.reason == Reason::Unresponsive {
@@ -503,7 +510,7 @@ fn of_messages(agent: &Agent, condition: &Condition) -> [Option<Problem>; 2] {
         } else {
             "read `fleet-cluster agent logs`, and check the chat service and the model's provider"
         };
-        of_finding(agent, it, "AGENT_MESSAGE_UNANSWERED", action)
+        of_finding(agent, it, reasons::AGENT_MESSAGE_UNANSWERED, action)
     });
     [failing, waiting]
 }
@@ -521,7 +528,7 @@ pub(crate) fn of_agent(
         let message: String = format!("agent {} is out of service: {why}", agent.id);
         let action: &str = "`fleet-cluster agent get` and `fleet-cluster agent logs` show its \
                             progress; if many agents wait, add cores or nodes";
-        problem("AGENT_NOT_SERVING", message, action)
+        problem(reasons::AGENT_NOT_SERVING, message, action)
     };
     let urgent =
         agent_problem(state, observed, agent, condition).or_else(|| absence.map(not_serving));
@@ -549,12 +556,12 @@ fn agent_problem(
     {
         let message = format!("agent {} waits: {}", agent.id, pending(reason, &agent.spec));
         let action = "`fleet-cluster agent explain` shows what would help";
-        return Some(problem("AGENT_PENDING", message, action));
+        return Some(problem(reasons::AGENT_PENDING, message, action));
     }
     let line = observed.report_on(agent, |it| it.double_run.clone()).unwrap_or_default();
     if !line.is_empty() {
         let action = "end the other copy, then `fleet-cluster agent restart` this one";
-        return Some(problem("AGENT_RUNS_TWICE", runs_twice(state, agent, &line), action));
+        return Some(problem(reasons::AGENT_RUNS_TWICE, runs_twice(state, agent, &line), action));
     }
     let mut fault = condition.findings.iter().find_map(|it| {
         let (reason, action) = of_fault(it.reason)?;
@@ -577,7 +584,7 @@ fn agent_problem(
         let message =
             format!("agent {}: its node {node} cannot reach the provider of a route", agent.id);
         Some(problem(
-            "AGENT_NOT_SERVING",
+            reasons::AGENT_NOT_SERVING,
             message,
             "repair that node's network, or `fleet-cluster agent move` the agent",
         ))
@@ -598,7 +605,7 @@ pub(crate) fn of_own_address(state: &State, own: NodeId, why: &str) -> Option<Pr
     );
     let action = "open the port, give the machine that address again, or run `fleet-cluster \
                   set-address` there with its new one";
-    Some(about_node(node.id, problem("NODE_UNREACHABLE", message, action)))
+    Some(about_node(node.id, problem(reasons::NODE_UNREACHABLE, message, action)))
 }
 
 /// Returns a node as messages name it; none if the node was removed.
@@ -634,7 +641,7 @@ pub(crate) fn of_ports(state: &State, found: &Findings) -> Vec<Problem> {
     let action = "allow TCP to that port in the firewalls of the nodes and between them";
     let mut problems: BTreeMap<(NodeId, NodeId), Problem> = BTreeMap::new();
     for (pair, to, nodes, port) in sentences {
-        let new = || about_node(to, problem("PORT_BLOCKED", String::new(), action));
+        let new = || about_node(to, problem(reasons::PORT_BLOCKED, String::new(), action));
         let message = &mut problems.entry(pair).or_insert_with(new).message;
         let separator = if message.is_empty() { "" } else { "; " };
         let subject = if message.contains(&nodes) { "nor" } else { &nodes };
@@ -652,8 +659,10 @@ pub(crate) fn of_copies(lagging: &Lagging) -> Vec<Problem> {
     };
     let old: &str = "the copy of HOME is more than 30 s old, so a lost node costs more";
     let none: &str = "no other node has a copy of HOME";
-    let behind = lagging.behind.iter().map(|agent| describe(agent, "HOME_BEHIND", old));
-    behind.chain(lagging.without.iter().map(|agent| describe(agent, "HOME_UNKEPT", none))).collect()
+    let behind = lagging.behind.iter().map(|agent| describe(agent, reasons::HOME_BEHIND, old));
+    behind
+        .chain(lagging.without.iter().map(|agent| describe(agent, reasons::HOME_UNKEPT, none)))
+        .collect()
 }
 
 /// Describes a secret without a value that running agents are to get.
@@ -661,7 +670,7 @@ pub(crate) fn of_secret((fleet, name): &(FleetName, SecretName)) -> Problem {
     let message = format!("agents are to get the secret {fleet}/{name}, which has no value");
     let action =
         format!("`fleet-cluster secret set {fleet}/{name}`, or remove the name from `secrets`");
-    about_fleet(fleet, problem("SECRET_MISSING", message, &action))
+    about_fleet(fleet, problem(reasons::SECRET_MISSING, message, &action))
 }
 
 /// Time before the end of a grant from which on `status` warns, in milliseconds. It is one week.
@@ -680,7 +689,7 @@ pub(crate) fn of_grants(state: &State, now: Timestamp) -> Vec<Problem> {
         let message = format!("the grant {name} expires in {hours} hours");
         let action =
             format!("give its holder a new grant, then `fleet-cluster access revoke {name}`");
-        about(format!("grants/{name}"), problem("GRANT_EXPIRES", message, &action))
+        about(format!("grants/{name}"), problem(reasons::GRANT_EXPIRES, message, &action))
     });
     problems.chain(of_unconfirmed_grants(state, now)).collect()
 }
@@ -691,7 +700,7 @@ fn of_unconfirmed_grants(state: &State, now: Timestamp) -> Option<Problem> {
     let message = format!("grants are off since the restore of the cluster ({count})");
     let action = "find them in `fleet-cluster access list`, and run `access confirm` or `access \
                   revoke` for each";
-    (count > 0).then(|| problem("GRANTS_UNCONFIRMED", message, action))
+    (count > 0).then(|| problem(reasons::GRANTS_UNCONFIRMED, message, action))
 }
 
 /// Describes the nodes whose agents cannot call their model routes.
@@ -701,7 +710,9 @@ pub(crate) fn of_entries(state: &State, down: &BTreeMap<NodeId, String>) -> Vec<
     });
     let action = "end the program that listens on that port; the node notices that within seconds";
     messages
-        .map(|(node, message)| about_node(node, problem("MODEL_ENTRY_DOWN", message, action)))
+        .map(|(node, message)| {
+            about_node(node, problem(reasons::MODEL_ENTRY_DOWN, message, action))
+        })
         .collect()
 }
 

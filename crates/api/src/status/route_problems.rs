@@ -11,6 +11,7 @@ use fleet_core::{
     model::{ConditionKind, ModelApi, ModelRoute, Provider},
 };
 use fleet_proto::{
+    problems::reasons,
     resource,
     v1::{Problem, RouteHealth},
 };
@@ -132,7 +133,7 @@ impl<'a> Reports<'a> {
         let action = format!("add the files again that `fleet-cluster knowledge list {id}` marks");
         Some(Problem {
             subject: resource::agent(id),
-            ..problem("KNOWLEDGE_OUTDATED", message, &action)
+            ..problem(reasons::KNOWLEDGE_OUTDATED, message, &action)
         })
     }
 
@@ -149,7 +150,7 @@ impl<'a> Reports<'a> {
             format!("mend any fault of the model, and run `fleet-cluster knowledge embed {id}`");
         Some(Problem {
             subject: resource::agent(id),
-            ..problem("SEARCH_BY_WORDS", message, &action)
+            ..problem(reasons::SEARCH_BY_WORDS, message, &action)
         })
     }
 }
@@ -190,14 +191,17 @@ pub(crate) fn find(state: &State, meters: &Meters, links: &Links, caller: &Calle
             if let Some((lack, action)) = reports.lack(state, fleet, name) {
                 let message: String = format!("route {name} of fleet {} has {lack}", fleet.name);
                 let subject: String = resource::fleet(&fleet.name);
-                found.push(Problem { subject, ..problem("ROUTE_BROKEN", message, &action) });
+                found.push(Problem { subject, ..problem(reasons::ROUTE_BROKEN, message, &action) });
             }
             for (id, why) in reports.agents(state, fleet, name) {
                 let message: String = format!("agent {id} gets no answer on route {name}: {why}");
                 let action: &str = "check the agent's model and settings; the agent gets the whole \
                                     error, and its next good call ends this";
                 let subject: String = resource::agent(&id);
-                found.push(Problem { subject, ..problem("MODEL_CALLS_FAILING", message, action) });
+                found.push(Problem {
+                    subject,
+                    ..problem(reasons::MODEL_CALLS_FAILING, message, action)
+                });
             }
         }
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_control::leader::Observed;
 use fleet_core::{Role, State};
 use fleet_definition::outline::BUILT_IN;
-use fleet_proto::v1::Problem;
+use fleet_proto::{problems::reasons, v1::Problem};
 
 use super::problems::{about, problem};
 
@@ -46,7 +46,7 @@ fn compare(runtime: &str, reports: &[Report]) -> Option<Problem> {
             format!("nodes define the runtime {runtime} differently: {}", some_of(&groups, "; "));
         let action: &str = "put one file into /etc/fleet-cluster/runtimes on these nodes, then \
                             `systemctl restart fleet-cluster` there";
-        about(format!("runtimes/{runtime}"), problem("RUNTIME_DIFFERS", message, action))
+        about(format!("runtimes/{runtime}"), problem(reasons::RUNTIME_DIFFERS, message, action))
     })
 }
 

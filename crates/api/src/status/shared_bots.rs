@@ -10,7 +10,7 @@ use std::{
 use fleet_control::auth::caller::Caller;
 use fleet_core::{Desired, State};
 use fleet_definition::{Runtimes, config_merge};
-use fleet_proto::{resource, v1::Problem};
+use fleet_proto::{problems::reasons, resource, v1::Problem};
 use fleet_text::words::some_of;
 use fleet_types::AgentId;
 use tokio::time::Instant;
@@ -77,7 +77,7 @@ impl SharedBots {
             let subject = resource::agent(seen().next()?);
             let names = some_of(&Vec::from_iter(seen().map(ToString::to_string)));
             let message = format!("several people can write to {names}, and they share {shared}");
-            Some(Problem { subject, ..problem("GUESTS_NOT_SEPARATED", message, REMEDY) })
+            Some(Problem { subject, ..problem(reasons::GUESTS_NOT_SEPARATED, message, REMEDY) })
         };
         search.agents.iter().filter_map(describe).collect()
     }

@@ -9,6 +9,7 @@ use fleet_core::{
 };
 use fleet_proto::{
     convert::health::{describe, lacks_files},
+    problems::reasons,
     v1::Problem,
 };
 
@@ -133,7 +134,7 @@ fn of_sickness(state: &State, observed: &Observed, node: &Node) -> Option<Proble
     let faults = conditions.map(describe).collect::<Vec<_>>().join(", and ");
     let consequence = consequence(state, node, remedy.as_ref());
     let message = format!("node {} ({}) {faults}; {consequence}", node.id, node.name);
-    Some(problem("NODE_SICK", message, &action))
+    Some(problem(reasons::NODE_SICK, message, &action))
 }
 
 /// Describes a node whose ports were closed, unless they are known to be closed still. The condition
@@ -154,13 +155,13 @@ fn of_past_blockade(node: &Node, contact: Contact<'_>) -> Option<Problem> {
         return None;
     };
     let message = format!("node {id} ({name}) took no calls from other nodes; {now}");
-    Some(problem("NODE_SICK", message, action))
+    Some(problem(reasons::NODE_SICK, message, action))
 }
 
 fn of_slow_disk(node: &Node) -> Option<Problem> {
     let slow = node.health.condition(ConditionKind::DiskSlow)?;
     let message = format!("node {} ({}) {}", node.id, node.name, describe(slow));
-    Some(problem("NODE_DISK_SLOW", message, &repair(node, slow.kind)))
+    Some(problem(reasons::NODE_DISK_SLOW, message, &repair(node, slow.kind)))
 }
 
 fn of_relapses(node: &Node) -> Option<Problem> {
@@ -173,7 +174,7 @@ fn of_relapses(node: &Node) -> Option<Problem> {
             health.probation_ms / 1_000
         );
         let action = format!("after a repair, `fleet-cluster node uncordon {name}` ends the wait");
-        problem("NODE_FLAPPING", message, &action)
+        problem(reasons::NODE_FLAPPING, message, &action)
     })
 }
 
@@ -199,7 +200,7 @@ fn of_bans(state: &State, node: &Node) -> Option<Problem> {
         "compare its runtimes and its network with the other nodes; after a repair, \
          `fleet-cluster node uncordon {name}` ends the wait"
     );
-    Some(problem("NODE_FAILS_AGENTS", message, &action))
+    Some(problem(reasons::NODE_FAILS_AGENTS, message, &action))
 }
 
 /// Returns the problems that follow from the health of the nodes.

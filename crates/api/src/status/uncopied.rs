@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use fleet_control::{auth::caller::Caller, leader::homes::copies::Found};
 use fleet_core::{Agent, HomeMode, State};
 use fleet_proto::{
-    problems::LOSS,
+    problems::{LOSS, reasons},
     resource,
     v1::{Problem, UncopiedAnswers},
 };
@@ -33,7 +33,7 @@ fn describe_risk(id: &AgentId, answers: Option<&UncopiedAnswers>) -> Problem {
         format!("agent {id} {deed}; the loss of that node could lose such messages");
     let action: &str = "`fleet-cluster agent get` shows the keeper, and why its copy is late; \
                         without a keeper, bring a second node back";
-    Problem { subject: resource::agent(id), ..problem("ANSWERS_UNCOPIED", message, action) }
+    Problem { subject: resource::agent(id), ..problem(reasons::ANSWERS_UNCOPIED, message, action) }
 }
 
 fn describe_loss(state: &State, agent: &Agent, node: NodeId) -> Problem {
@@ -55,7 +55,7 @@ fn describe_loss(state: &State, agent: &Agent, node: NodeId) -> Problem {
     Problem {
         subject: resource::agent(id),
         is_loss: true,
-        ..problem("ANSWERS_UNCOPIED", message, action)
+        ..problem(reasons::ANSWERS_UNCOPIED, message, action)
     }
 }
 
@@ -88,7 +88,7 @@ impl Api {
              a copy, so that the loss of its node loses these writes: `fleet-cluster agent update \
              {id} --home loose`"
         );
-        Problem { subject: resource::agent(id), ..problem("ANSWERS_HELD", message, &action) }
+        Problem { subject: resource::agent(id), ..problem(reasons::ANSWERS_HELD, message, &action) }
     }
 
     /// Returns a problem for each agent that may have lost messages, waits for a copy, or answers

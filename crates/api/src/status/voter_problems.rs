@@ -1,7 +1,7 @@
 //! Finds the problems of consensus: too few voters, and logs that stand still.
 
 use fleet_core::{Node, NodeStatus, Role, State};
-use fleet_proto::v1::Problem;
+use fleet_proto::{problems::reasons, v1::Problem};
 use fleet_raft::{STALL, Stalls};
 use fleet_types::NodeId;
 
@@ -26,7 +26,7 @@ fn of_stalled(node: &Node) -> Problem {
     );
     let action = "check the disk of its data directory and its port 7401 with `fleet-cluster \
                   doctor` there; a voter that receives a large snapshot recovers by itself";
-    about_node(node.id, problem("VOTER_STALLED", message, action))
+    about_node(node.id, problem(reasons::VOTER_STALLED, message, action))
 }
 
 /// Returns the problems of the voters. `is_explained` says whether a node's silence has another
@@ -46,7 +46,7 @@ pub(crate) fn find(
         );
         let action = "bring a majority of the voters back, and check the disks of their data \
                       directories with `fleet-cluster doctor`";
-        found.push(problem("NOTHING_COMMITS", message, action));
+        found.push(problem(reasons::NOTHING_COMMITS, message, action));
     }
     let (all, up) = voters(state, &Vec::from_iter(stalls.voters.iter().copied()));
     if let Some(leader) = state.nodes().get(&leader).filter(|_| all > 1 && up <= all / 2) {
@@ -61,13 +61,13 @@ pub(crate) fn find(
              at {} and {}",
             leader.address.peer, leader.address.lease
         );
-        found.push(problem("NO_SPARE_VOTER", message, &action));
+        found.push(problem(reasons::NO_SPARE_VOTER, message, &action));
     } else if all > 1 && up <= all / 2 + 1 {
         let message =
             format!("{up} of {all} voters are up: the loss of one more stops the cluster");
         let action =
             "bring a voter back, `fleet-cluster node promote` a worker, or join another node";
-        found.push(problem("NO_SPARE_VOTER", message, action));
+        found.push(problem(reasons::NO_SPARE_VOTER, message, action));
     }
     let stalled = stalls.voters.iter().filter_map(|id| state.nodes().get(id));
     let stalled = stalled.filter(|it| it.status == NodeStatus::Active && !is_explained(it));

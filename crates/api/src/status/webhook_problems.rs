@@ -5,7 +5,7 @@ use fleet_core::{
     Desired, State,
     model::{Webhook, WebhookCounts},
 };
-use fleet_proto::{resource, v1::Problem};
+use fleet_proto::{problems::reasons, resource, v1::Problem};
 use fleet_runtime::clock;
 use fleet_types::{
     AgentId, Timestamp,
@@ -33,7 +33,7 @@ fn flood(id: &AgentId, limit: &str) -> Problem {
         "nothing if a stranger sent them, because other addresses have their own shares; for an \
          honest sender or a proxy, use `fleet-cluster agent update {id} --limit-senders false`"
     );
-    problem("WEBHOOKS_FAILING", message, &action)
+    problem(reasons::WEBHOOKS_FAILING, message, &action)
 }
 
 fn failing(state: &State, id: &AgentId, counts: &WebhookCounts, now: Timestamp) -> Option<Problem> {
@@ -50,7 +50,7 @@ fn failing(state: &State, id: &AgentId, counts: &WebhookCounts, now: Timestamp) 
         let action: &str = "check the agent's state and log; if the path is not stored and its \
                             sender never repeats a request, use \
                             `fleet-cluster agent update --stored-path`";
-        problem("WEBHOOKS_FAILING", message, action)
+        problem(reasons::WEBHOOKS_FAILING, message, action)
     })
 }
 
@@ -65,7 +65,7 @@ fn waiting(state: &State, id: &AgentId, now: Timestamp) -> Option<Problem> {
             "start the agent, or look in its log for a request that fails; `fleet-cluster agent \
              webhooks list {id}` shows the requests"
         );
-        problem("WEBHOOKS_WAITING", message, &action)
+        problem(reasons::WEBHOOKS_WAITING, message, &action)
     })
 }
 
@@ -81,7 +81,7 @@ fn kept(state: &State, id: &AgentId) -> Option<Problem> {
         "mend the cause, and run `fleet-cluster agent webhooks replay {id}`; if strangers sent \
          them, run `fleet-cluster agent webhooks discard {id} --kept`"
     );
-    Some(problem("WEBHOOKS_KEPT", message, &action))
+    Some(problem(reasons::WEBHOOKS_KEPT, message, &action))
 }
 
 /// Returns the problems of the agents that a caller sees.

@@ -10,6 +10,7 @@ use fleet_core::{
 use fleet_definition::Runtimes;
 use fleet_proto::{
     convert::{api::timestamp, tasks as convert, tell},
+    problems::reasons,
     resource,
     v1::{self, Problem},
 };
@@ -71,7 +72,7 @@ fn of_failing_tasks(state: &State, agent: &Agent, now: Timestamp) -> Option<Prob
          restart {id}` ends the pause; if a change is the cause, `fleet-cluster change undo \
          {fleet}` takes it back"
     );
-    Some(about(resource::agent(id), problem("TASKS_FAILING", message, &action)))
+    Some(about(resource::agent(id), problem(reasons::TASKS_FAILING, message, &action)))
 }
 
 fn cause_of(task: &Task) -> &'static str {
@@ -99,7 +100,8 @@ fn of_failed_tasks(state: &State, fleet: &FleetName, now: Timestamp) -> Option<P
              runs all failed tasks of the fleet again; otherwise the problem ends after an hour"
         )
     };
-    let found: Problem = about(resource::fleet(fleet), problem("TASKS_FAILED", message, &action));
+    let found: Problem =
+        about(resource::fleet(fleet), problem(reasons::TASKS_FAILED, message, &action));
     Some(Problem { last_time: Some(timestamp(latest.ended)), ..found })
 }
 
@@ -120,12 +122,20 @@ fn of_calls<'a>(calls: impl Iterator<Item = &'a Task>, now: Timestamp) -> Vec<Pr
             format!("the call {fleet}/{} of the tool {}", latest.id, latest.terms.title);
         let (reason, mut message, deed): (&str, String, &str) = if is_doubt {
             let message: String = format!("nobody knows whether {call} was done");
-            ("APPROVAL_IN_DOUBT", message, "look in the shop's own records before you repeat it")
+            (
+                reasons::APPROVAL_IN_DOUBT,
+                message,
+                "look in the shop's own records before you repeat it",
+            )
         } else {
             let why: &str = tell::state(latest).1;
             let message: String =
                 format!("the guest may not have heard how {call} has ended: {why}");
-            ("APPROVAL_UNTOLD", message, "tell the guest with `fleet-cluster conversation say`")
+            (
+                reasons::APPROVAL_UNTOLD,
+                message,
+                "tell the guest with `fleet-cluster conversation say`",
+            )
         };
         if tasks.len() > 1 {
             message = format!("{message}; earlier such calls: {}", tasks.len() - 1);
@@ -178,7 +188,7 @@ fn of_queue<'a>(
     };
     let action: String =
         format!("`fleet-cluster task get {name}` says why the task waits; {ways_out}");
-    Some(problem("TASKS_WAITING", format!("task {name} of {owner} {why}"), &action))
+    Some(problem(reasons::TASKS_WAITING, format!("task {name} of {owner} {why}"), &action))
 }
 
 fn of_agent_queue(state: &State, agent: &Agent, now: Timestamp) -> Option<Problem> {
@@ -259,7 +269,10 @@ fn of_schedule(
         ),
     };
     let message: String = format!("schedule {fleet}/{name} {why}");
-    Some(about(resource::schedule(fleet, name), problem("SCHEDULE_FAILING", message, &action)))
+    Some(about(
+        resource::schedule(fleet, name),
+        problem(reasons::SCHEDULE_FAILING, message, &action),
+    ))
 }
 
 /// Describes a schedule whose latest task has failed, so that a night's failure shows by day.
@@ -277,7 +290,7 @@ fn of_scheduled_task(state: &State, schedule: &Schedule, now: Timestamp) -> Opti
     );
     Some(about(
         resource::schedule(&fleet, &name),
-        problem("SCHEDULE_TASK_FAILED", message, &action),
+        problem(reasons::SCHEDULE_TASK_FAILED, message, &action),
     ))
 }
 

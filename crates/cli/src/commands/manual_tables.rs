@@ -6,6 +6,7 @@ use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result};
 use fleet_control::network::methods::manual::table_of_roles;
+use fleet_proto::problems::{KINDS, ProblemKind};
 
 /// A table in Markdown, and its place in the reference.
 struct Table {
@@ -15,8 +16,16 @@ struct Table {
     text: String,
 }
 
+/// Returns the table of some kinds of problems that have the same topic.
+fn problems(kinds: &[ProblemKind]) -> Table {
+    let mut text = String::from("| reason | meaning |\n|---|---|\n");
+    text.extend(kinds.iter().map(|it| format!("| `{}` | {} |\n", it.reason, it.meaning)));
+    Table { page: "problems.md", start: format!("\n## {}\n", kinds[0].topic), text }
+}
+
 fn tables() -> Vec<Table> {
-    vec![Table { page: "roles.md", start: "\n| roles |".into(), text: table_of_roles() }]
+    let roles = Table { page: "roles.md", start: "\n| roles |".into(), text: table_of_roles() };
+    KINDS.chunk_by(|a, b| a.topic == b.topic).map(problems).chain([roles]).collect()
 }
 
 impl Table {

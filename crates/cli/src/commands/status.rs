@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
 use fleet_proto::{
-    problems::{KINDS, by_cause, fold, folding_key, likewise},
+    problems::{KINDS, by_cause, fold, folding_key, likewise, reasons},
     v1::{ClusterStatus, Node, Problem},
 };
 
@@ -44,13 +44,13 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 
 /// Reasons of hints. A hint names a weakness, although agents run and backups are sound.
 const HINTS: [&str; 7] = [
-    "GUESTS_WAITING",
-    "OWNER_UNREACHABLE",
-    "MODEL_ENDS",
-    "NODES_UNEVEN",
-    "NODE_DEGRADED",
-    "SWAP_UNUSED",
-    "BACKUP_REPAIRED",
+    reasons::GUESTS_WAITING,
+    reasons::OWNER_UNREACHABLE,
+    reasons::MODEL_ENDS,
+    reasons::NODES_UNEVEN,
+    reasons::NODE_DEGRADED,
+    reasons::SWAP_UNUSED,
+    reasons::BACKUP_REPAIRED,
 ];
 
 fn is_hint(problem: &Problem) -> bool {
@@ -104,7 +104,7 @@ fn backup_hint(status: &ClusterStatus) -> &'static str {
     const HINT: &str =
         "\nhint: no backup has the HOMEs\n  set a target with `fleet-cluster backup to LOCATION`";
     let lacks_target = status.backups.as_ref().is_some_and(|backups| backups.target.is_none());
-    let is_problem: bool = status.problems.iter().any(|it| it.reason == "BACKUP_OLD");
+    let is_problem: bool = status.problems.iter().any(|it| it.reason == reasons::BACKUP_OLD);
     if lacks_target && !is_problem && status.agents > 0 { HINT } else { "" }
 }
 
@@ -238,8 +238,11 @@ fn is_healthy(problems: &[Problem], args: &Status) -> bool {
     let overlooked = |problem: &Problem| {
         ignored.contains(&problem.reason)
             || (is_hint(problem) && !args.strict)
-            || matches!(problem.reason.as_str(), "GUESTS_WAITING" | "OWNER_UNREACHABLE")
-            || problem.reason == "NODES_UNEVEN"
+            || matches!(
+                problem.reason.as_str(),
+                reasons::GUESTS_WAITING | reasons::OWNER_UNREACHABLE
+            )
+            || problem.reason == reasons::NODES_UNEVEN
     };
     problems.iter().all(overlooked)
 }

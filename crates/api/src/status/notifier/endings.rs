@@ -7,7 +7,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use fleet_core::{Agent, NodeStatus, State, model::ToldProblem};
 use fleet_proto::{
-    problems, resource,
+    problems,
+    problems::reasons,
+    resource,
     v1::{Problem, agent::State as AgentState},
 };
 use fleet_runtime::Timers;
@@ -19,15 +21,15 @@ use crate::Api;
 
 /// Problems that go on under another reason.
 const SUCCESSORS: [(&str, &str); 9] = [
-    ("BUDGET_LOW", "BUDGET_SPENT"),
-    ("HOME_BEHIND", "HOME_UNKEPT"),
-    ("HOME_UNKEPT", "HOME_BEHIND"),
-    ("CHANGE_STALLED", "CHANGE_STOPPED"),
-    ("RENEWAL_FAILING", "DOMAIN_DOWN"),
-    ("WEBHOOK_CERTIFICATE_ENDS", "WEBHOOKS_DOWN"),
-    ("AGENT_UNREADY", "AGENT_NOT_SERVING"),
-    ("AGENT_NOT_SERVING", "AGENT_CHANNEL_DOWN"),
-    ("AGENT_CHANNEL_DOWN", "AGENT_NOT_SERVING"),
+    (reasons::BUDGET_LOW, reasons::BUDGET_SPENT),
+    (reasons::HOME_BEHIND, reasons::HOME_UNKEPT),
+    (reasons::HOME_UNKEPT, reasons::HOME_BEHIND),
+    (reasons::CHANGE_STALLED, reasons::CHANGE_STOPPED),
+    (reasons::RENEWAL_FAILING, reasons::DOMAIN_DOWN),
+    (reasons::WEBHOOK_CERTIFICATE_ENDS, reasons::WEBHOOKS_DOWN),
+    (reasons::AGENT_UNREADY, reasons::AGENT_NOT_SERVING),
+    (reasons::AGENT_NOT_SERVING, reasons::AGENT_CHANNEL_DOWN),
+    (reasons::AGENT_CHANNEL_DOWN, reasons::AGENT_NOT_SERVING),
 ];
 
 /// Time that a new leader needs beyond its longest timer to find every problem.
@@ -53,7 +55,7 @@ fn has_successor(told: &ToldProblem, present: &Present<'_>) -> bool {
     match reason {
         // Stored notifiers may still list these problems, which stood for many agents at once.
         "AGENTS_UNWELL" => first_from(("AGENT_", ""), &|found, _| found.starts_with("AGENT_")),
-        "TASKS_FAILING" | "TASKS_WAITING" => {
+        reasons::TASKS_FAILING | reasons::TASKS_WAITING => {
             let below: String = format!("{subject}/");
             first_from((reason, &below), &|found, of| found == reason && of.starts_with(&below))
         }
@@ -83,8 +85,9 @@ impl Endings {
     /// Begins with the problems that earlier leaders have told.
     pub(super) fn new(told: &[ToldProblem], timers: &Timers) -> Self {
         // The replicated state shows these problems, so every leader knows them at once.
-        let is_stored =
-            |it: &ToldProblem| matches!(it.reason.as_str(), "NODE_FENCED" | "NO_SPARE_VOTER");
+        let is_stored = |it: &ToldProblem| {
+            matches!(it.reason.as_str(), reasons::NODE_FENCED | reasons::NO_SPARE_VOTER)
+        };
         let longest_ms: u64 = timers.change_stall_ms.max(timers.port_check_pause_ms);
         Self {
             unconfirmed: told.iter().filter(|it| !is_stored(it)).map(key).collect(),

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fleet_core::model::ToldProblem;
 use fleet_proto::{
     problems,
+    problems::reasons,
     v1::{Problem, problem::Severity},
 };
 use fleet_types::Timestamp;
@@ -80,9 +81,9 @@ fn wait(
     let Some(told) = told else {
         let needed_ms: u64 = match problem.reason.as_str() {
             // Two live copies of a session harm each other with every message.
-            "AGENT_RUNS_TWICE" => 0,
+            reasons::AGENT_RUNS_TWICE => 0,
             // The next time may hide a skipped time after a minute.
-            "SCHEDULE_FAILING" => patience.after_ms / 2,
+            reasons::SCHEDULE_FAILING => patience.after_ms / 2,
             _ => patience.after_ms,
         };
         return (now.0.saturating_sub(start_of(problem).0), needed_ms);

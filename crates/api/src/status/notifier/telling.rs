@@ -12,7 +12,10 @@ use fleet_core::{
     commands::RecordTold,
     model::{Notifier, ToldProblem},
 };
-use fleet_proto::v1::{Problem, notifier::Kind};
+use fleet_proto::{
+    problems::reasons,
+    v1::{Problem, notifier::Kind},
+};
 use fleet_runtime::{Timers, clock};
 use fleet_types::NodeId;
 use tokio::time::{Instant, sleep};
@@ -72,7 +75,7 @@ impl Backoff {
 /// Adds to the problem of a lost node how its agents are.
 fn add_takeover(api: &Api, problem: &mut Problem) {
     let node = problem.subject.strip_prefix("nodes/").and_then(|id| id.parse().ok());
-    let Some(node) = node.filter(|_| problem.reason == "NODE_FENCED") else { return };
+    let Some(node) = node.filter(|_| problem.reason == reasons::NODE_FENCED) else { return };
     let loss = api.raft.read(|state| api.last_loss(state, NodeId(node)));
     if let Some(loss) = loss.filter(|it| it.is_current) {
         problem.message += &format!(". {}", loss.summary);

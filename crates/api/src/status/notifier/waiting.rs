@@ -13,7 +13,9 @@ use fleet_core::{
 };
 use fleet_proto::{
     convert::api::timestamp,
-    guests, resource,
+    guests,
+    problems::reasons,
+    resource,
     v1::{ListConversationsRequest, conversation_service_client::ConversationServiceClient},
 };
 use fleet_types::{FleetName, Timestamp};
@@ -24,7 +26,7 @@ use tonic::{Request, metadata::MetadataValue};
 use super::{message::Note, news::time_of};
 use crate::Api;
 
-const REASON: &str = "GUESTS_WAITING";
+const REASON: &str = reasons::GUESTS_WAITING;
 /// Most bots in one message, so that a chat service cuts none off.
 const BOTS_MAX: usize = 5;
 /// A call without a name is better than a late one.

@@ -14,7 +14,7 @@ use fleet_control::places::{Place, Places};
 use fleet_core::{Agent, Evidence};
 use fleet_proto::{
     convert::api::timestamp,
-    problems::KINDS,
+    problems::ProblemKind,
     resource,
     v1::{AgentLoad, AgentSummary, ClusterStatus, Problem, agent::State, problem::Severity},
 };
@@ -67,7 +67,7 @@ impl Facts {
         problem: Option<&Problem>,
         observed: &Observed,
     ) -> Self {
-        let kind = problem.and_then(|problem| KINDS.iter().find(|it| it.reason == problem.reason));
+        let kind = problem.and_then(|problem| ProblemKind::of(&problem.reason));
         let placement = agent.placement.as_ref();
         Self {
             state,
@@ -104,7 +104,7 @@ fn mark_troubled(agents: &mut AllFacts, problems: &[Problem]) {
         if let Ok(id) = resource::parse_agent("subject", &problem.subject)
             && let Ok(position) = agents.binary_search_by(|(known, _)| known.cmp(&id))
             && agents[position].1.problem.is_empty()
-            && let Some(kind) = KINDS.iter().find(|kind| kind.reason == problem.reason)
+            && let Some(kind) = ProblemKind::of(&problem.reason)
         {
             agents[position].1.problem = kind.reason;
         }

@@ -2,7 +2,10 @@
 
 use anyhow::Result;
 use fleet_client::Client;
-use fleet_proto::v1::{DismissLossRequest, home_service_client::HomeServiceClient};
+use fleet_proto::{
+    problems::reasons,
+    v1::{DismissLossRequest, home_service_client::HomeServiceClient},
+};
 
 use crate::{
     client::{call, request_id},
@@ -31,7 +34,7 @@ pub async fn run_for_all(client: &Client) -> Result<()> {
     loop {
         let status = cluster_status(client).await?.status.unwrap_or_default();
         let mut has_found = false;
-        for problem in status.problems.iter().filter(|it| it.reason == "ANSWERS_UNCOPIED") {
+        for problem in status.problems.iter().filter(|it| it.reason == reasons::ANSWERS_UNCOPIED) {
             has_found |= dismiss(client, &problem.subject).await?;
         }
         if !has_found {

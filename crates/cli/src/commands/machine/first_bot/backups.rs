@@ -3,6 +3,7 @@
 use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
+use fleet_proto::problems::reasons;
 
 use super::terminal::{self, Question};
 use crate::{
@@ -21,7 +22,7 @@ const QUESTION: Question<'static> = Question {
 pub async fn choose(global: &Global, client: &Client, stated: Option<&str>) -> Result<()> {
     if stated.is_none() {
         let problems = cluster_status(client).await?.status.unwrap_or_default().problems;
-        if problems.iter().all(|it| it.reason != "BACKUP_OLD") {
+        if problems.iter().all(|it| it.reason != reasons::BACKUP_OLD) {
             return Ok(());
         }
     }
