@@ -42,7 +42,7 @@ mod user_name;
 mod write_back;
 
 pub use beside::{AgentProcess, BesideAgent, Input, Output, TerminalSize};
-pub use capacity::{DiskUse, capacity, disk_bytes, disk_room, disk_use, is_in_memory};
+pub use capacity::{DiskUse, capacity, disk_bytes, disk_room, disk_use};
 pub use cgroup::{Group, GroupError};
 pub use child::{Child, Launcher, runs_program, signal_or_code};
 pub use egress_lease::EgressLease;

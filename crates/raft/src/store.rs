@@ -6,6 +6,7 @@
 
 use std::{io, path::Path, sync::Arc};
 
+use fleet_runtime::is_in_memory;
 use prost::Message;
 use rocksdb::{
     BlockBasedOptions, ColumnFamily, DB, DBRecoveryMode, MemtableFactory, Options, WriteBatch,
@@ -120,6 +121,13 @@ impl Store {
         options.set_max_background_jobs(2);
         // The unsorted memtable of `state` supports only one writer at a time.
         options.set_allow_concurrent_memtable_write(false);
+        // RocksDB reserves 72 MiB for its logs, which makes syncs on a disk faster. In memory, where
+        // tests start thousands of nodes, the kernel would only clear these pages.
+        if dir.parent().is_some_and(|parent| is_in_memory(parent).unwrap_or(false)) {
+            options = options
+                .get_options_from_string("allow_fallocate=false")
+                .expect("RocksDB knows this option");
+        }
         let db = DB::open_cf_with_opts(&options, dir, families()).map_err(|source| match source
             .kind()
         {

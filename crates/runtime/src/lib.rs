@@ -4,6 +4,7 @@
 mod accept;
 pub mod clock;
 mod config;
+mod file_system;
 pub mod held_back;
 pub mod journal;
 pub mod priority;
@@ -16,6 +17,7 @@ pub mod watchdog;
 
 pub use accept::next_connection;
 pub use config::{Config, ConfigError, LogFormat, OnShutdown, SwapUse, Webhooks};
+pub use file_system::is_in_memory;
 pub use task::spawn;
 pub use timers::Timers;
 

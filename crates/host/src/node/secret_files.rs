@@ -14,8 +14,8 @@ use std::{
     sync::Mutex,
 };
 
-use fleet_process::is_in_memory;
 use fleet_proto::convert::host::{SECRETS, secrets_file};
+use fleet_runtime::is_in_memory;
 
 /// A file that could not be written.
 struct Unwritten {

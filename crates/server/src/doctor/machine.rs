@@ -12,13 +12,13 @@ use fleet_control::{auth::pki::VALID, network::ports::in_words};
 use fleet_definition::Runtimes;
 use fleet_guard::{Delegation, Status};
 use fleet_process::{
-    Group, SwapAreas, disk_room, disk_use, is_in_memory, lacking, missing_controllers, swappiness,
+    Group, SwapAreas, disk_room, disk_use, lacking, missing_controllers, swappiness,
 };
 use fleet_proto::{
     convert::api::{HOMES, timestamp},
     node_report::{NO_SWAPPINESS, RAISE_SWAPPINESS},
 };
-use fleet_runtime::{Config, SwapUse, clock};
+use fleet_runtime::{Config, SwapUse, clock, is_in_memory};
 use fleet_types::AgentClass;
 
 use super::{Finding, or_ok};
