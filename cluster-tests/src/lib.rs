@@ -582,6 +582,12 @@ impl Cluster {
         keeper::remove_groups(&self.cgroup(number));
     }
 
+    /// Repairs the cable of a host that has lost its power, and starts the host.
+    pub fn power_on(&mut self, number: u32) {
+        self.mend(number);
+        self.start(number);
+    }
+
     /// Cuts a host's cable. The other hosts get no notice.
     pub fn cut(&self, number: u32) {
         sh(&format!("ip -n {}s link set p{number} down", self.prefix));

@@ -68,8 +68,7 @@ fn empty(folder: &Path) {
 }
 
 pub(crate) fn power_on(cluster: &mut Cluster, host: u32) {
-    cluster.mend(host);
-    cluster.start(host);
+    cluster.power_on(host);
 }
 
 #[test]

@@ -62,8 +62,7 @@ fn agents_of_a_dead_node_run_elsewhere_and_not_before_their_lease_is_over() {
     assert_eq!(cluster.cli(&["status", "--ignore", unwatched]).code, 0);
     assert_eq!(cluster.cli(&["status", "--ignore", "NODE_FENCED"]).code, 6);
 
-    cluster.mend(lost);
-    cluster.start(lost);
+    cluster.power_on(lost);
     cluster.wait_active(3);
     assert_eq!(cluster.wait_ready("f/a1", 2, 10), now_on, "a node that returns takes nothing back");
     never_twice(&cluster);

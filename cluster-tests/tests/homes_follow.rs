@@ -89,8 +89,7 @@ fn a_home_follows_its_agent_through_losses_moves_and_drains() {
     let events = cluster.ok(&["agent", "events", "f/a"]);
     assert!(events.contains("HOME_COPY_USED"), "{events}");
 
-    cluster.mend(lost);
-    cluster.start(lost);
+    cluster.power_on(lost);
     cluster.wait_active(3);
     let to = format!("n{lost}");
     // The agent loses nothing that it had before a planned move.
@@ -151,8 +150,7 @@ fn slow_an_agent_waits_rather_than_forget_what_it_did() {
     assert!(waits.starts_with(&format!("its node n{node} is down, and ")), "{waits}");
     assert_eq!(cluster.agent("f/a")["generation"], "1");
 
-    cluster.mend(node);
-    cluster.start(node);
+    cluster.power_on(node);
     assert_eq!(diary(&cluster, "f/a", 2), "1 2");
     assert_eq!(host_of(&cluster.agent("f/a")), node);
 }

@@ -41,8 +41,7 @@ fn agents_of_too_many_lost_nodes_wait_for_them_or_for_an_operator() {
 
     // A returned node gets its own agents back. It gets no other agents, although few nodes are
     // still lost.
-    cluster.mend(4);
-    cluster.start(4);
+    cluster.power_on(4);
     for name in &of_4 {
         assert_eq!(cluster.wait_ready(name, 2, 30), 4);
     }

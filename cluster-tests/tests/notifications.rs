@@ -90,8 +90,7 @@ fn a_lost_node_is_one_message_and_one_at_its_end() {
     until(30, "further heartbeats", || {
         (requests(&cluster, "heartbeat", "").len() > beats + 2).then_some(())
     });
-    cluster.mend(lost);
-    cluster.start(lost);
+    cluster.power_on(lost);
     wait_told(&cluster, &format!("Over: n{lost} is lost"));
     wait_told(&cluster, &problem);
 
@@ -147,8 +146,7 @@ fn a_time_without_a_majority_is_told_meanwhile_and_afterwards() {
     // The outage must be as long as the one below, because a restarted voter may win the election.
     std::thread::sleep(std::time::Duration::from_secs(7));
     for host in others {
-        cluster.mend(host);
-        cluster.start(host);
+        cluster.power_on(host);
     }
     wait_told(&cluster, "s, which ended 1 agent", 1);
     cluster.wait_active(3);
@@ -160,8 +158,7 @@ fn a_time_without_a_majority_is_told_meanwhile_and_afterwards() {
     // The outage must outlast a lease by the time that a restarted voter cannot vouch for.
     std::thread::sleep(std::time::Duration::from_secs(12));
     for host in 1..=3 {
-        cluster.mend(host);
-        cluster.start(host);
+        cluster.power_on(host);
     }
     wait_told(&cluster, "Over: the cluster had no majority for at least", 2);
     let events = cluster.ok(&["events", "--agent", "f/a"]);

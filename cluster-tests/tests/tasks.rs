@@ -64,8 +64,7 @@ fn with_rare_copies() -> Cluster {
 }
 
 fn revive(cluster: &mut Cluster, number: u32) {
-    cluster.mend(number);
-    cluster.start(number);
+    cluster.power_on(number);
     cluster.wait_active(3);
 }
 

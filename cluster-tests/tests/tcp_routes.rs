@@ -236,8 +236,7 @@ fn cut_the_power_of_databases(cuts: usize) {
         let ms = servers.map(|it| (await_writes(&log, it, dead, 1) - killed) / 1_000_000);
         println!("cut {cut} of the {role} n{victim}: next write of {servers:?} after {ms:?} ms");
         if cut < cuts {
-            cluster.mend(victim);
-            cluster.start(victim);
+            cluster.power_on(victim);
             cluster.wait_active(3);
         }
     }
@@ -281,8 +280,7 @@ fn slow_mariadb_loses_no_acknowledged_write_in_power_cuts() {
         assert!(maps.unwrap().contains("/[aio]"), "InnoDB does not write asynchronously");
         cluster.cut_power(&[victim]);
         await_writes(&log, "mariadb", now_ns(), 1);
-        cluster.mend(victim);
-        cluster.start(victim);
+        cluster.power_on(victim);
         cluster.wait_active(3);
     }
     let acknowledged: String = fs::read_to_string(&log).unwrap();

@@ -349,8 +349,7 @@ impl Upgrade {
         cluster.power_off(host);
         cluster.point_at(&[host % 3 + 1]);
         assert_ne!(cluster.wait_ready(lost, 2, 60), host);
-        cluster.mend(host);
-        cluster.start(host);
+        cluster.power_on(host);
         for agent in &agents {
             cluster.wait_ready_anywhere(agent, 60);
             assert_eq!(shell(&cluster, agent, "cat note"), *agent);

@@ -68,8 +68,7 @@ fn a_lost_voter_is_replaced_and_agents_go_on() {
     // Returned nodes are workers. One of them gets a vote again, because the number of voters
     // should be odd.
     for number in [lost, next] {
-        cluster.mend(number);
-        cluster.start(number);
+        cluster.power_on(number);
     }
     wait_three_voters(&cluster, 120);
 }

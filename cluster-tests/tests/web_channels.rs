@@ -121,8 +121,7 @@ impl Cafe {
     }
 
     fn restart(&mut self, host: u32) {
-        self.world.cluster.mend(host);
-        self.world.cluster.start(host);
+        self.world.cluster.power_on(host);
     }
 
     fn strangers_flood_an_absent_bot(&mut self, absence: Duration) {

@@ -38,8 +38,7 @@ fn web_programs_are_updated_moved_and_failed_over_without_an_installation() {
         match line.split_once(' ').and_then(|(order, host)| Some((order, host.parse().ok()?))) {
             Some(("off", host)) => cluster.power_off(host),
             Some(("on", host)) => {
-                cluster.mend(host);
-                cluster.start(host);
+                cluster.power_on(host);
                 cluster.wait_active(4);
             }
             _ => continue,

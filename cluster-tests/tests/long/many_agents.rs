@@ -89,8 +89,7 @@ fn five_nodes_share_two_hundred_agents_through_a_loss_a_return_and_a_drain() {
     assert!(explained.contains("NOT_UP"), "{explained}");
     assert_eq!(to_lose(&cluster, rest[0]), 50);
 
-    cluster.mend(lost);
-    cluster.start(lost);
+    cluster.power_on(lost);
     cluster.wait_active(5);
     let explained = cluster.ok(&["agent", "explain", &one]);
     assert!(explained.contains("it is less full now than the agent's node"), "{explained}");

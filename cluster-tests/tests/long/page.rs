@@ -129,8 +129,7 @@ fn the_page_calls_no_agent_ready_without_a_majority() {
     assert!(top.code == 3 && top.err.contains("Strict agents have stopped"), "{top:?}");
 
     for host in 1..=2 {
-        cluster.mend(host);
-        cluster.start(host);
+        cluster.power_on(host);
     }
     browser.wait_for("which ended 1 agent");
     browser.wait_for("1 agent is ready");

@@ -62,8 +62,7 @@ fn lose(cluster: &mut Cluster, host: u32) {
 }
 
 fn bring_back(cluster: &mut Cluster, host: u32) {
-    cluster.mend(host);
-    cluster.start(host);
+    cluster.power_on(host);
     cluster.wait_active(3);
 }
 

@@ -173,8 +173,7 @@ fn maintain_a_node(story: &mut Story) {
     let cluster: &mut Cluster = &mut story.world.cluster;
     let boot_id: Vec<u8> = fs::read("/proc/sys/kernel/random/uuid").unwrap();
     fs::write(cluster.folder(3, "boot_id"), boot_id).unwrap();
-    cluster.mend(3);
-    cluster.start(3);
+    cluster.power_on(3);
     go(story, "");
     see(story, "n3 has booted again, and is still drained", "booted");
     assert!(!story.phone.shows("All is well") && story.phone.shows("end the maintenance with"));
@@ -235,8 +234,7 @@ fn an_admin_finishes_on_the_page() {
     give_one_person_two_fleets(&mut story);
     maintain_a_node(&mut story);
     lose_the_node_of_the_page(&mut story);
-    story.world.cluster.mend(1);
-    story.world.cluster.start(1);
+    story.world.cluster.power_on(1);
     await_end(&mut story, "It is lost");
     save_the_bill(&mut story);
 }

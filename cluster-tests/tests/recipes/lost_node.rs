@@ -138,8 +138,7 @@ fn slow_each_client_survives_the_loss_of_the_node_that_it_calls() {
     assert_output(&plan, 0, "No changes");
 
     // A purge waits for the lost node.
-    desk.site.cluster.mend(1);
-    desk.site.cluster.start(1);
+    desk.site.cluster.power_on(1);
     for run in &mut runs {
         let end = until(120, run.name, || run.process.0.try_wait().unwrap());
         assert!(end.success(), "{}: {}", run.name, run.said());

@@ -87,8 +87,7 @@ fn lose_single_agent(bots: &mut Nanobots, turns: usize) -> Result<()> {
         thread::sleep(IDLE / 4);
         let node: u32 = bots.node_of(0);
         waits.extend(lose(bots, node, &[0])?);
-        bots.cluster.mend(node);
-        bots.cluster.start(node);
+        bots.cluster.power_on(node);
         bots.cluster.wait_active(3);
     }
     row_of_waits("node with one agent killed, until the answer", waits);

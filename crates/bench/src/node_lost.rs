@@ -44,8 +44,7 @@ fn losses(kills: u32, profile: LeaseProfile, scale: Scale) -> Result<()> {
         until(60, &format!("start number {kill}"), || fs::exists(&mark).ok()?.then_some(()));
         let ms = killed.elapsed().as_secs_f64() * 1_000.0;
         if lost == leader { &mut with_leader } else { &mut took }.push(ms);
-        cluster.mend(lost);
-        cluster.start(lost);
+        cluster.power_on(lost);
         cluster.wait_active(3);
     }
     for (what, took) in [("any but the leader", took), ("the leader", with_leader)] {

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Said, until};
 
 use crate::{
-    HEALING,
+    common::HEALING,
     losses::{self, Start},
     target::Target,
 };

@@ -8,7 +8,7 @@
 use std::{
     fs,
     sync::{
-        atomic::{AtomicBool, AtomicU32, Ordering},
+        atomic::{AtomicBool, Ordering},
         mpsc::{self, RecvTimeoutError},
     },
     thread,
@@ -22,9 +22,11 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
 
 use crate::{
-    Args, Fault, HEALING, HOSTS, disaster, losses, print_counts,
+    args::Args,
+    common::{HEALING, print_counts},
+    disaster, losses,
     target::{self, Target},
-    torment,
+    torment::{Fault, HOSTS, TO_CREATE_AGAIN, torment},
 };
 
 const FAULTS: [Fault; 12] = [
@@ -41,9 +43,6 @@ const FAULTS: [Fault; 12] = [
     Fault::Cut,
     Fault::Part,
 ];
-/// Shortest time between two emptied disks. An agent that loses its HOME and its only copy must
-/// start empty, which would leave nothing to check.
-pub const EMPTYING_PAUSE: Duration = Duration::from_secs(60);
 /// Pause between two visits of the operator.
 const VISIT_PAUSE: Duration = Duration::from_secs(1);
 /// Most faults between two sound backups. The faults then pause, because few backups succeed while
@@ -87,14 +86,6 @@ while True:
 /// The agent that writes without end, 4 MB a second.
 const HOG: &str = "hog/hog";
 const HOG_SCRIPT: &str = "while sleep 0.5; do head -c 2M /dev/urandom > $(date +%s%N); done";
-
-/// Number of agents that the operator has yet to delete and create again.
-static TO_CREATE_AGAIN: AtomicU32 = AtomicU32::new(0);
-
-/// Lets the operator delete an agent and create it again, as soon as the cluster allows.
-pub fn ask_to_create_again() {
-    TO_CREATE_AGAIN.fetch_add(1, Ordering::Relaxed);
-}
 
 /// An operator who writes to the cluster all the time, and accepts every loss that it asks about.
 struct Duty {
@@ -276,9 +267,9 @@ fn repeat<'scope>(
 }
 
 /// Runs the faults, and checks what the agents and the cluster have kept.
-pub fn run(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static str>) -> Result<()> {
+pub fn run(args: &Args, rng: &mut ChaCha8Rng) -> Result<()> {
     let (profile, _) = args.profile.of_cluster();
-    let hosts: Cluster = Cluster::hosts(HOSTS).plant(mutant).on_disks();
+    let hosts: Cluster = Cluster::hosts(HOSTS).plant(args.mutant()).on_disks();
     target::mount(&hosts)?;
     let mut cluster: Cluster = hosts.form(HOSTS, profile);
     let mut duty: Duty = populate(&cluster, args.agents)?;

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 use cluster_tests::Cluster;
 
-use super::{NODES, Options, shop::operate};
+use super::nodes::{NODES, operate};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Fault {
@@ -59,9 +59,9 @@ impl Fault {
         }
     }
 
-    pub fn begin(self, cluster: &mut Cluster, node: u32, options: &Options) -> Result<()> {
+    pub fn begin(self, cluster: &mut Cluster, node: u32, keeps_page_cache: bool) -> Result<()> {
         match self {
-            Self::PowerLoss if options.keep_page_cache => cluster.power_off(node),
+            Self::PowerLoss if keeps_page_cache => cluster.power_off(node),
             Self::PowerLoss => cluster.cut_power(&[node]),
             Self::CutOff => cluster.cut(node),
             Self::CutFromPeers => links(node).for_each(|(from, to)| cluster.silence(from, to)),
@@ -79,7 +79,7 @@ impl Fault {
 
     pub fn end(self, cluster: &mut Cluster, node: u32) -> Result<()> {
         match self {
-            Self::PowerLoss => crate::power_on(cluster, node),
+            Self::PowerLoss => cluster.power_on(node),
             Self::CutOff => cluster.mend(node),
             Self::CutFromPeers => links(node).for_each(|(from, to)| cluster.unsilence(from, to)),
             Self::Drain => {

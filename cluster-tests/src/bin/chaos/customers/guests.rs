@@ -6,13 +6,13 @@
 use std::{collections::BTreeMap, thread, time::Duration};
 
 use anyhow::Result;
-use clap::ValueEnum;
 use serde_json::json;
 
 use super::{
+    nodes::{API_PAUSE, operate},
+    options::Definition,
     record::Conversation,
-    run::{API_PAUSE, Run},
-    shop::operate,
+    run::Run,
     world::FIRST_UNRECORDED,
 };
 
@@ -23,15 +23,6 @@ const GREETING: &str = "Welcome";
 /// The guest for whose words the model hunts. All later numbers belong to the scenes.
 const VICTIM: u64 = 2_000;
 const COMMANDS: [&str; 6] = ["/start", "/help", "/status", "/model fleet/dear", "/new", "/restart"];
-
-/// The way in which the bots are defined.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Definition {
-    /// With the keys below `bot`
-    Keys,
-    /// With the runtime's own configuration, which must fail the run
-    Raw,
-}
 
 pub struct Guests<'a> {
     run: &'a Run<'a>,
@@ -68,7 +59,7 @@ impl<'a> Guests<'a> {
         self.ask("use every tool")?;
         self.ask("/model fleet/dear /think high /verbose on")?;
         // The other scenes would take minutes for each ten bots.
-        if self.run.args.shop.is_bad_day() {
+        if self.run.options.is_bad_day() {
             return Ok(());
         }
         self.begin("a wrong key");
@@ -78,9 +69,9 @@ impl<'a> Guests<'a> {
         self.begin("commands");
         COMMANDS.iter().try_for_each(|command| self.write(command, Some(GREETING)))?;
         self.begin("idle time");
-        thread::sleep(Duration::from_secs(self.run.args.shop.idle));
+        thread::sleep(Duration::from_secs(self.run.options.idle));
         self.ask("")?;
-        if self.run.args.shop.guests == Some(Definition::Keys) {
+        if self.run.options.guests == Some(Definition::Keys) {
             self.exceed_limit()?;
         }
         self.spend_budget()

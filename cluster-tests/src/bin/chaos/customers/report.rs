@@ -5,30 +5,11 @@ use std::{fs, path::PathBuf, process};
 use anyhow::Result;
 use cluster_tests::binary;
 
-use super::{NODES, record::Channel, run::Run, verdict::Verdict};
+use super::{nodes::NODES, run::Run, verdict::Verdict};
+use crate::common::print_counts;
 
 /// Most different error texts that a run prints.
 const TEXTS_MAX: usize = 30;
-
-pub fn verdicts(run: &Run) -> Vec<Verdict> {
-    let judge = |channel: &Channel| {
-        Verdict::new(&run.world.record(), *channel, run.traits.usual_wait, run.world.now())
-    };
-    run.channels.iter().map(judge).collect()
-}
-
-/// Returns the totals so far. Forgotten messages show only at the end of a run.
-pub fn totals(run: &Run) -> String {
-    let verdicts: Vec<Verdict> = verdicts(run);
-    let sum = |count: fn(&Verdict) -> usize| verdicts.iter().map(count).sum::<usize>();
-    format!(
-        "{} messages, {} not answered yet, {} answered twice, {} error texts",
-        sum(|it| it.sent),
-        sum(|it| it.unanswered.len()),
-        sum(|it| it.answered_twice),
-        sum(|it| it.error_texts)
-    )
-}
 
 /// Prints a table, and turns the table if it has more columns than rows.
 fn print_table(mut rows: Vec<Vec<String>>) {
@@ -42,8 +23,8 @@ fn print_table(mut rows: Vec<Vec<String>>) {
 
 /// Prints the figures of all channels, and returns the broken promises.
 pub fn print_verdicts(run: &Run) -> Vec<String> {
-    let verdicts: Vec<Verdict> = verdicts(run);
-    crate::print_counts(&run.faults);
+    let verdicts: Vec<Verdict> = run.verdicts();
+    print_counts(&run.faults);
     println!();
     let mut titles = vec![String::new(), "faults of the agent's node".to_owned()];
     titles.extend(Verdict::default().figures().into_iter().map(|it| it.0.to_owned()));

@@ -22,19 +22,17 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
 
 use super::{
-    NODES,
     faults::Fault,
+    nodes::{API_PAUSE, NODES, poll},
+    options::Options,
     record::{Channel, Conversation, Message},
-    report,
-    shop::{self, Runtime, Traits},
-    upgrade,
-    verdict::median,
+    runtime::{Runtime, Traits},
+    shop,
+    verdict::{Verdict, median},
     world::World,
 };
-use crate::Args;
+use crate::args::Args;
 
-/// Pause between two questions to the cluster.
-pub const API_PAUSE: Duration = Duration::from_millis(200);
 /// Pause between two looks at the record or at a file.
 const LOCAL_PAUSE: Duration = Duration::from_millis(10);
 /// Longest time between a message, or its acknowledgement, and the fault.
@@ -58,22 +56,11 @@ pub struct Run<'a> {
     /// Number of faults that have hit the node of each channel's agent.
     pub hits: BTreeMap<Channel, u32>,
     pub args: &'a Args,
+    pub options: &'a Options,
     /// The time from which on all waits are short, so that a broken cluster cannot prolong a run.
     pub deadline: Option<Instant>,
     /// The customer who wrote last.
     customer: u64,
-}
-
-/// Calls `look` until it returns a value, for `limit` at most.
-pub fn poll<T>(limit: Duration, pause: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
-    let began: Instant = Instant::now();
-    loop {
-        let found: Option<T> = look();
-        if found.is_some() || began.elapsed() > limit {
-            return found;
-        }
-        thread::sleep(pause);
-    }
 }
 
 fn node_of(agent: &Value) -> Option<u32> {
@@ -91,35 +78,35 @@ fn is_safe(agent: &Value, since: Instant) -> bool {
 }
 
 impl<'a> Run<'a> {
-    pub fn new(cluster: Cluster, args: &'a Args) -> Result<Self> {
-        let mut traits: Traits = args.shop.runtime.traits();
-        if args.shop.sick.is_none() && !args.shop.soak && args.shop.rate.unwrap_or(traits.rate) == 0
-        {
+    pub fn new(cluster: Cluster, args: &'a Args, options: &'a Options) -> Result<Self> {
+        let mut traits: Traits = options.runtime.traits();
+        if options.sick.is_none() && !options.soak && options.rate.unwrap_or(traits.rate) == 0 {
             traits.customers = REGULARS;
         }
-        if args.shop.guests.is_some() {
+        if options.guests.is_some() {
             traits.channels = &[Channel::Polling];
         }
-        if args.shop.is_bad_day() && matches!(args.shop.runtime, Runtime::Openclaw) {
+        if options.is_bad_day() && matches!(options.runtime, Runtime::Openclaw) {
             traits.channels = &[Channel::Polling, Channel::Whatsapp];
         }
-        let chosen: &[Channel] = &args.shop.channels;
+        let chosen: &[Channel] = &options.channels;
         let mut channels: Vec<Channel> =
             if chosen.is_empty() { traits.channels } else { chosen }.to_vec();
-        if args.shop.is_bad_day() {
-            channels.extend((1..=args.shop.nanobots).map(Channel::Nanobot));
+        if options.is_bad_day() {
+            channels.extend((1..=options.nanobots).map(Channel::Nanobot));
             channels.extend([Channel::Web, Channel::Cloud]);
         }
         channels.sort();
         channels.dedup();
         Ok(Self {
-            world: shop::open(&cluster, &traits, &channels, &args.shop)?,
+            world: shop::open(&cluster, &traits, &channels, options)?,
             cluster,
             traits,
             channels,
             faults: BTreeMap::new(),
             hits: BTreeMap::new(),
             args,
+            options,
             deadline: None,
             customer: 0,
         })
@@ -137,13 +124,10 @@ impl<'a> Run<'a> {
         standing.retain(|problem| !problem.subject.contains("/agents/"));
         self.world.watch_status(standing, self.cluster.status_reader());
         self.await_service()?;
-        if self.args.shop.measure > 0 {
+        if self.options.measure > 0 {
             self.channels.iter().try_for_each(|channel| self.measure(*channel, rng))?;
         }
         let flow: Sender<()> = self.start_flow();
-        if self.args.shop.upgrade_from.is_some() {
-            upgrade::roll(self, rng)?;
-        }
         torment(self, rng)?;
         drop(flow);
         self.settle();
@@ -189,6 +173,27 @@ impl<'a> Run<'a> {
         })
     }
 
+    /// Returns the verdict on each channel.
+    pub fn verdicts(&self) -> Vec<Verdict> {
+        let judge = |channel: &Channel| {
+            Verdict::new(&self.world.record(), *channel, self.traits.usual_wait, self.world.now())
+        };
+        self.channels.iter().map(judge).collect()
+    }
+
+    /// Returns the totals so far. Forgotten messages show only at the end of a run.
+    pub fn totals(&self) -> String {
+        let verdicts: Vec<Verdict> = self.verdicts();
+        let sum = |count: fn(&Verdict) -> usize| verdicts.iter().map(count).sum::<usize>();
+        format!(
+            "{} messages, {} not answered yet, {} answered twice, {} error texts",
+            sum(|it| it.sent),
+            sum(|it| it.unanswered.len()),
+            sum(|it| it.answered_twice),
+            sum(|it| it.error_texts)
+        )
+    }
+
     /// Lets the next customer of each channel write, and returns the numbers of the messages.
     pub fn send_round(&mut self) -> Result<BTreeMap<Channel, usize>> {
         self.customer = self.customer % self.traits.customers + 1;
@@ -222,7 +227,7 @@ impl<'a> Run<'a> {
     /// Lets customers write at a steady rate, until the returned value is dropped.
     fn start_flow(&self) -> Sender<()> {
         let (flow, ended): (Sender<()>, Receiver<()>) = mpsc::channel();
-        let rate: u32 = self.args.shop.rate.unwrap_or(self.traits.rate);
+        let rate: u32 = self.options.rate.unwrap_or(self.traits.rate);
         let Some(round) = Duration::from_secs(60).checked_div(rate) else { return flow };
         let pause: Duration = round.div_f64(self.channels.len() as f64);
         let conversations: Vec<Conversation> = (1..=self.traits.customers)
@@ -244,7 +249,7 @@ impl<'a> Run<'a> {
     fn measure(&self, channel: Channel, rng: &mut ChaCha8Rng) -> Result<()> {
         let mut acknowledgements: Vec<Duration> = Vec::new();
         let mut copies: Vec<Duration> = Vec::new();
-        for _ in 0..self.args.shop.measure {
+        for _ in 0..self.options.measure {
             let node: u32 = self.wait("placements", API_PAUSE, || self.placements())?[&channel];
             let number: usize = self.world.send(self.tester(channel), false)?;
             acknowledgements.push(self.wait("an acknowledgement", LOCAL_PAUSE, || {
@@ -284,14 +289,13 @@ impl<'a> Run<'a> {
 
     /// Injects faults for as long as the arguments say. All kinds occur equally often.
     pub fn torment(&mut self, rng: &mut ChaCha8Rng) -> Result<()> {
-        let args: &Args = self.args;
+        let (args, options): (&Args, &Options) = (self.args, self.options);
         let began: Instant = Instant::now();
-        let only: &[Fault] = &args.shop.only;
+        let only: &[Fault] = &options.only;
         let mut kinds: Vec<Fault> =
             if only.is_empty() { Fault::value_variants() } else { only }.to_vec();
         let mut count: u32 = 0;
-        while !args.is_over(count, began) || self.world.record().messages.len() < args.shop.messages
-        {
+        while !args.is_over(count, began) || self.world.record().messages.len() < options.messages {
             let turn: usize = count as usize % kinds.len();
             if turn == 0 {
                 kinds.shuffle(rng);
@@ -321,7 +325,7 @@ impl<'a> Run<'a> {
             format!("n{}", self.inject(fault, node, earlier as usize, rng)?)
         };
         let seconds: f64 = self.world.now().as_secs_f64();
-        let totals: String = report::totals(self);
+        let totals: String = self.totals();
         eprintln!("{seconds:7.1} s  fault {}, {fault:?} of {victim}: {totals}", earlier + 1);
         Ok(())
     }
@@ -365,7 +369,7 @@ impl<'a> Run<'a> {
             self.wait("placements", API_PAUSE, || self.placements())?;
         let target: Channel = self.channels[count % self.channels.len()];
         // Some faults hit a node that may be only keeper, entry or leader, and some end early.
-        let varies: bool = self.args.shop.only.is_empty() && !self.args.shop.is_bad_day();
+        let varies: bool = self.options.only.is_empty() && !self.options.is_bad_day();
         let is_anywhere: bool = varies && rng.random_ratio(1, 4);
         let is_brief: bool = varies && rng.random_ratio(1, 4);
         let node: u32 = match node {
@@ -415,7 +419,7 @@ impl<'a> Run<'a> {
         placements: &BTreeMap<Channel, u32>,
     ) -> Result<()> {
         self.world.note(&format!("fault {fault:?} of n{node} begins; agents: {placements:?}"));
-        fault.begin(&mut self.cluster, node, &self.args.shop)?;
+        fault.begin(&mut self.cluster, node, self.options.keep_page_cache)?;
         self.count_hits(node, placements);
         Ok(())
     }
@@ -446,7 +450,7 @@ impl<'a> Run<'a> {
     /// Lets every customer so far write again, because a fault can leave a chat unreadable.
     fn continue_all_chats(&self) -> Result<()> {
         // In a steady flow, each customer writes again anyway.
-        if self.args.shop.rate.unwrap_or(self.traits.rate) > 0 {
+        if self.options.rate.unwrap_or(self.traits.rate) > 0 {
             return Ok(());
         }
         self.settle();

@@ -5,11 +5,7 @@ use std::{collections::BTreeMap, thread, time::Duration, time::Instant};
 use anyhow::{Result, ensure};
 use serde_json::json;
 
-use super::{
-    faults::Fault,
-    record::Channel,
-    run::{API_PAUSE, Run},
-};
+use super::{faults::Fault, nodes::API_PAUSE, record::Channel, run::Run};
 
 /// Length of each trouble but an absence.
 const TROUBLE: Duration = Duration::from_secs(10);
@@ -28,7 +24,7 @@ impl Run<'_> {
             due.values().all(|number| record.messages[*number].turns > 0).then_some(())
         });
         let is_absence = matches!(fault, Fault::ServiceAway);
-        let length = if is_absence { Duration::from_secs(self.args.shop.away) } else { TROUBLE };
+        let length = if is_absence { Duration::from_secs(self.options.away) } else { TROUBLE };
         thread::sleep(length);
         self.send_round()?;
         let lost = (fault == Fault::ServiceAndPowerLoss).then(|| self.lose_a_node(node));

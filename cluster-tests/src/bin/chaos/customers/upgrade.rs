@@ -5,7 +5,7 @@
 
 use std::{
     fs,
-    path::{Path, PathBuf},
+    path::PathBuf,
     thread,
     time::{Duration, Instant},
 };
@@ -16,26 +16,14 @@ use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    NODES,
     faults::Fault,
+    nodes::{API_PAUSE, NODES, operate},
     record::Channel,
-    report,
-    run::{API_PAUSE, Run},
-    shop::operate,
+    run::Run,
 };
 
 /// Time for which customers write to each mix of releases.
 const STAGE: Duration = Duration::from_secs(10);
-
-/// Installs the old programs on a node that has its settings.
-pub fn install_old(cluster: &mut Cluster, node: u32, folder: &Path) -> Result<()> {
-    cluster.install(node, &folder.join("fleet-cluster"));
-    // The harness names the new runner, but an old node uses the runner beside its daemon.
-    let path: PathBuf = cluster.folder(node, "etc").join("config.toml");
-    let settings: String = fs::read_to_string(&path)?;
-    let kept: Vec<&str> = settings.lines().filter(|line| !line.contains("runner = ")).collect();
-    Ok(fs::write(path, kept.join("\n"))?)
-}
 
 fn version_of(cluster: &Cluster, node: u32) -> Option<String> {
     let name: String = format!("n{node}");
@@ -60,14 +48,14 @@ pub fn roll(run: &mut Run, rng: &mut ChaCha8Rng) -> Result<()> {
         let old: String = run.wait("a version", API_PAUSE, || version_of(&run.cluster, node))?;
         ensure!(old != new, "--upgrade-from has version {new}, too; name an earlier release");
         let leader: u32 = run.cluster.leader();
-        println!("n{node} goes from {old} to {new}, n{leader} leads: {}", report::totals(run));
+        println!("n{node} goes from {old} to {new}, n{leader} leads: {}", run.totals());
         run.cluster.install(node, &binary());
         run.strike(Fault::Upgrade, Some(node), rng)?;
         run.wait(&format!("n{node} to report {new}"), API_PAUSE, || {
             version_of(&run.cluster, node).filter(|version| version == new)
         })?;
         if let Some(victim) =
-            victims.get(step).filter(|_| run.args.shop.only.contains(&Fault::PowerLoss))
+            victims.get(step).filter(|_| run.options.only.contains(&Fault::PowerLoss))
         {
             run.strike(Fault::PowerLoss, Some(*victim), rng)?;
         }
@@ -75,7 +63,7 @@ pub fn roll(run: &mut Run, rng: &mut ChaCha8Rng) -> Result<()> {
     let rules: Vec<u32> = run.wait("new apply rules on all nodes", API_PAUSE, || {
         (1..=NODES).map(|node| raised_rules(&run.cluster, node)).collect()
     })?;
-    println!("the nodes have the apply rules {rules:?}: {}", report::totals(run));
+    println!("the nodes have the apply rules {rules:?}: {}", run.totals());
     thread::sleep(STAGE);
     if run.channels.contains(&Channel::Chat) {
         // A command-line agent keeps the old runner until its restart.

@@ -1,16 +1,16 @@
 //! Customers write while a machine is sick: `cargo xtask chaos --customers --sick`.
 //!
-//! `cases` lists the expectations, `sickness` injects the faults, and `round` and `spread` judge.
+//! `sickness` injects the faults of a case, and `round` and `spread` judge and fill its `row`.
 //! Each case gets a new cluster, because a cluster remembers the earlier faults of a node.
 
-mod cases;
 mod round;
+mod row;
 mod sickness;
 mod spread;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -19,63 +19,24 @@ use cluster_tests::Cluster;
 use rand_chacha::ChaCha8Rng;
 use serde_json::json;
 
-pub use self::cases::{Case, Role};
+use self::row::Row;
 use super::{
-    NODES, report,
-    run::{API_PAUSE, Run},
-    shop::{self, Runtime, operate},
+    cases::{BYSTANDER, Case, Role, name},
+    nodes::{API_PAUSE, NODES, command_other_nodes, operate},
+    options::Options,
+    report,
+    run::Run,
+    runtime::Runtime,
+    shop,
 };
-use crate::Args;
+use crate::args::Args;
 
-/// The node with XFS, which cannot turn read-only. This node is never the first to fall sick.
-pub const BYSTANDER: u32 = 2;
 /// Messages a minute on each channel. More would only pile up while the bots cannot serve.
 const RATE_MAX: u32 = 20;
 
-/// The outcome of a case.
-#[derive(Default)]
-struct Row {
-    served_after: Option<Duration>,
-    /// The reason with which `status` named the node, and the time until then.
-    named: Option<(&'static str, Duration)>,
-    repaired: Option<Instant>,
-    messages: usize,
-    longest_wait: Duration,
-    spread: String,
-    broken: Vec<String>,
-}
-
-impl Row {
-    const HEAD: &str = "| case | served again | named | messages | longest wait | agents, copies | \
-                        verdict |\n|---|---|---|---|---|---|---|";
-
-    fn print(&self, title: &str) {
-        let seconds = |time: Duration| format!("{:.0} s", time.as_secs_f64());
-        let named = self.named.map(|(reason, after)| format!("{reason}, {}", seconds(after)));
-        println!(
-            "| {title} | {} | {} | {} | {} | {} | {} |",
-            self.served_after.map_or("never".into(), seconds),
-            named.unwrap_or_default(),
-            self.messages,
-            seconds(self.longest_wait),
-            self.spread,
-            if self.broken.is_empty() { "passed".into() } else { self.broken.join("; ") }
-        );
-    }
-}
-
-pub fn name(value: &impl ValueEnum) -> String {
-    value.to_possible_value().expect("no value is skipped").get_name().to_owned()
-}
-
 /// Runs the chosen cases, or all cases, also after a failure. Prints a row for each.
-pub fn run(
-    args: &Args,
-    chosen: &[Case],
-    rng: &mut ChaCha8Rng,
-    mutant: Option<&'static str>,
-) -> Result<()> {
-    let is_cheap = matches!(args.shop.runtime, Runtime::Cheap);
+pub fn run(args: &Args, options: &Options, chosen: &[Case], rng: &mut ChaCha8Rng) -> Result<()> {
+    let is_cheap = matches!(options.runtime, Runtime::Cheap);
     ensure!(
         is_cheap || !chosen.contains(&Case::RuntimeGone),
         "--sick runtime-gone needs --runtime cheap, because all nodes share a gateway's files"
@@ -86,16 +47,16 @@ pub fn run(
     let mut failed = Vec::new();
     println!("\n{}", Row::HEAD);
     for &case in cases.iter().filter(|case| is_cheap || **case != Case::RuntimeGone) {
-        let roles = if case.hits_all() { &args.shop.roles[..1] } else { &args.shop.roles };
+        let roles = if case.hits_all() { &options.roles[..1] } else { &options.roles };
         for &role in roles {
             let title = format!("{}.{}", name(&case), name(&role));
             let mut row = Row::default();
             // The harness panics when one of its waits fails.
             let outcome = catch_unwind(AssertUnwindSafe(|| {
-                let (mut run, node) = open(args, case, role, mutant)?;
+                let (mut run, node) = open(args, options, case, role)?;
                 judge(&mut run, case, role, node, rng, &mut row);
-                if !row.broken.is_empty() || args.shop.logs.is_some() {
-                    let folder = report::log_folder(args.shop.logs.clone())?;
+                if !row.broken.is_empty() || options.logs.is_some() {
+                    let folder = report::log_folder(options.logs.clone())?;
                     report::save_logs(&run, Some(folder.join(&title)))?;
                 }
                 Ok(())
@@ -132,39 +93,31 @@ pub fn await_spread(run: &Run, repaired: Instant) -> Result<String> {
     Ok(row.spread)
 }
 
-/// Runs `node cordon` or `node uncordon` for all other nodes than `node`.
-fn command_other_nodes(cluster: &Cluster, node: u32, verb: &str) -> Result<()> {
-    for other in (1..=NODES).filter(|other| *other != node) {
-        operate(cluster, &["node", verb, &format!("n{other}")], "")?;
-    }
-    Ok(())
-}
-
 /// Sets up a cluster whose bots all run on one node, and returns the run and that node.
 fn open<'a>(
     args: &'a Args,
+    options: &'a Options,
     case: Case,
     role: Role,
-    mutant: Option<&'static str>,
 ) -> Result<(Run<'a>, u32)> {
-    let hosts = Cluster::wired(NODES, case.cables()).plant(mutant).with_machine_faults();
+    let hosts = Cluster::wired(NODES, case.cables()).plant(args.mutant()).with_machine_faults();
     (1..=NODES).for_each(|node| hosts.set_names_resolve(node, true));
-    let cluster = shop::form(hosts, &args.shop, args.profile.of_cluster().0)?;
+    let cluster = shop::form(hosts, options, args.profile.of_cluster().0)?;
     let node = if role == Role::Leader { 1 } else { NODES };
     operate(&cluster, &["placement", "set", "--rebalance", "false"], "")?;
     command_other_nodes(&cluster, node, "cordon")?;
-    let mut run = Run::new(cluster, args)?;
+    let mut run = Run::new(cluster, args, options)?;
     run.wait("placements", API_PAUSE, || run.placements())?;
     command_other_nodes(&run.cluster, node, "uncordon")?;
     if case == Case::Witness {
         operate(&run.cluster, &["node", "drain", &format!("n{BYSTANDER}")], "")?;
     }
     operate(&run.cluster, &["fleet", "create", "idle"], "")?;
-    if args.shop.idle_agents > 0 {
+    if options.idle_agents > 0 {
         let agent = json!({
             "runtime": "exec",
             "command": ["/bin/sleep", "infinity"],
-            "count": args.shop.idle_agents,
+            "count": options.idle_agents,
             "wants": {"memory_bytes": "130M"},
         });
         let manifest = json!({"fleets": {"idle": {"agents": {"a": agent}}}});
@@ -217,13 +170,13 @@ fn judge(
         }
         Ok(())
     });
-    let verdicts = report::verdicts(run);
+    let verdicts = run.verdicts();
     row.messages = verdicts.iter().map(|it| it.sent).sum();
     row.longest_wait = verdicts.iter().map(|it| it.longest_wait).max().unwrap_or_default();
     // A run that has ended early leaves messages open, which would count as lost.
     if outcome.is_ok() {
         row.broken.extend(report::broken_promises(run, &verdicts));
-        if run.args.shop.idle_agents > 0 {
+        if run.options.idle_agents > 0 {
             outcome = spread::check(run, (case == Case::Witness).then_some(BYSTANDER), row);
         }
     }

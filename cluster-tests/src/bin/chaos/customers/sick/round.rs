@@ -9,10 +9,12 @@ use std::{
 use anyhow::{Context, Result};
 use fleet_proto::v1::{Node, node::State};
 
-use super::{Row, cases::Case, sickness::Sickness};
+use super::{row::Row, sickness::Sickness};
 use crate::customers::{
+    cases::Case,
+    nodes::{API_PAUSE, poll},
     record::Channel,
-    run::{API_PAUSE, Run, poll},
+    run::Run,
 };
 
 /// Longest time until customers are served again, and until `status` names the node.
@@ -84,7 +86,7 @@ impl Round<'_, '_> {
         self.run.world.note("the affected bots have left");
         self.run.await_service()?;
         let mut longest = self.elapsed();
-        let watch = Duration::from_secs(self.run.args.shop.watch);
+        let watch = Duration::from_secs(self.run.options.watch);
         let mut sent = 0;
         while sent < FURTHER_MESSAGES || (self.case.forbids_moves() && self.elapsed() < watch) {
             thread::sleep(PAUSE);
@@ -95,7 +97,7 @@ impl Round<'_, '_> {
         }
         self.row.served_after = Some(longest.max(earlier));
         // On a bad day, up to 32 real gateways start on the cores of one machine.
-        if longest > BAR && !self.run.args.shop.is_bad_day() {
+        if longest > BAR && !self.run.options.is_bad_day() {
             self.row.broken.push(format!("customers waited for more than {BAR:?}"));
         }
         Ok(())
@@ -154,7 +156,7 @@ impl Round<'_, '_> {
             }
         }
         // On a bad day, bots move for balance at any time.
-        let must_stay = self.case.forbids_moves() && !self.run.args.shop.is_bad_day();
+        let must_stay = self.case.forbids_moves() && !self.run.options.is_bad_day();
         if must_stay && self.run.placements().as_ref() != Some(placements) {
             self.row.broken.push("bots have moved without need".into());
         }

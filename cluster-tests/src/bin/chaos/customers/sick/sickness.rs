@@ -12,13 +12,10 @@ use std::{
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Frozen, until};
 
-use super::{cases::Case, command_other_nodes};
-use crate::{
-    customers::{
-        NODES,
-        shop::{self, operate},
-    },
-    power_on,
+use crate::customers::{
+    cases::Case,
+    nodes::{NODES, command_other_nodes, operate},
+    shop,
 };
 
 const PROVIDERS: &str = "sport 8088-8089";
@@ -85,7 +82,7 @@ impl Sickness {
             Case::TwoLosses | Case::Witness => cluster.cut_power(&[node]),
             Case::RebootAll => {
                 cluster.cut_power(&Vec::from_iter(1..=NODES));
-                (1..=NODES).for_each(|each| power_on(cluster, each));
+                (1..=NODES).for_each(|each| cluster.power_on(each));
             }
             Case::ProviderOutage => {
                 (1..=NODES).for_each(|each| cluster.drop_inbound(each, PROVIDERS));
@@ -124,28 +121,28 @@ impl Sickness {
             }
             Case::HomesReadOnly => {
                 cluster.cut_power(&[node]);
-                power_on(cluster, node);
+                cluster.power_on(node);
             }
             Case::HomesHang => drop(self.frozen.take()),
             Case::DamagedManifest => join_again(cluster, node)?,
             Case::SlowDisk => cluster.delay_syncs(node, Duration::ZERO),
             Case::SlowDisksAndLoss => {
                 (1..=NODES).for_each(|each| cluster.delay_syncs(each, Duration::ZERO));
-                power_on(cluster, node);
+                cluster.power_on(node);
             }
             Case::DistanceAndLoss => {
                 cluster.set_round_trip(Duration::ZERO);
-                power_on(cluster, node);
+                cluster.power_on(node);
             }
             Case::Starved => limit_daemons(cluster, None),
             Case::StarvedAndLoss => {
-                power_on(cluster, node);
+                cluster.power_on(node);
                 limit_daemons(cluster, None);
             }
             Case::WrongClock => cluster.shift_clock(node, 0),
             Case::ProcessorHog => drop(operate(cluster, &["agent", "delete", "idle/hog"], "")?),
             Case::Flapping => cluster.mend(node),
-            Case::TwoLosses | Case::Witness => power_on(cluster, node),
+            Case::TwoLosses | Case::Witness => cluster.power_on(node),
             Case::RebootAll | Case::ProviderOutage | Case::LossyNetwork => {}
         }
         Ok(())
@@ -158,7 +155,7 @@ fn damage_manifest(cluster: &mut Cluster, node: u32) -> Result<()> {
     let manifest = database.join(fs::read_to_string(database.join("CURRENT"))?.trim());
     // The first record's header stays, so that the damage does not look like a torn last write.
     File::options().write(true).open(manifest)?.write_all_at(&[0x55; 64], 16)?;
-    power_on(cluster, node);
+    cluster.power_on(node);
     until(10, "the end of the damaged daemon", || cluster.daemon_ended(node));
     Ok(())
 }

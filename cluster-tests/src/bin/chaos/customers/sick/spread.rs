@@ -8,10 +8,10 @@ use std::{
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::Row;
+use super::row::Row;
 use crate::customers::{
-    NODES,
-    run::{API_PAUSE, Run},
+    nodes::{API_PAUSE, NODES},
+    run::Run,
 };
 
 /// Longest time from the repair until the spread is even.

@@ -21,26 +21,29 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{
-    Soak, backups, changes,
+    backups, changes,
     desk::Desk,
     edits,
     pairs::{self, COMPANIONS, Companion},
-    plan::{Machine, Mishap, Plan},
-    refunds, revive, rows,
+    refunds, rows,
     samples::{self, Samples},
     schedule, tasks, wear,
+    work::{Soak, revive},
 };
 use crate::{
-    Args,
+    args::Args,
+    common::print_counts,
     customers::{
-        NODES,
+        cases::Case,
         guests::Guests,
+        nodes::{API_PAUSE, NODES},
+        options::Options,
+        plan::{Machine, Mishap, Plan},
         report,
-        run::{API_PAUSE, Run},
-        shop::{self, Runtime},
-        sick,
+        run::Run,
+        runtime::Runtime,
+        shop, sick,
     },
-    power_on,
 };
 
 /// Guests of each bot. Each costs a round of recalls at the end.
@@ -62,20 +65,22 @@ fn guarded(work: impl FnOnce() -> Result<()>) -> Result<()> {
 }
 
 /// Runs the day, prints the figures, and fails if a promise is broken.
-pub fn run_bad_day(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static str>) -> Result<()> {
-    let is_cheap = matches!(args.shop.runtime, Runtime::Cheap);
+pub fn run_bad_day(args: &Args, options: &Options, rng: &mut ChaCha8Rng) -> Result<()> {
+    let is_cheap = matches!(options.runtime, Runtime::Cheap);
     ensure!(!is_cheap, "--bad-day needs real gateways: choose --runtime openclaw or nanobot");
-    let folder = report::log_folder(args.shop.logs.clone())?;
+    let folder = report::log_folder(options.logs.clone())?;
     // Only a sickness may make a disk slow.
     cluster_tests::keep_files_in_memory();
-    let hosts = Cluster::hosts(NODES).plant(mutant).timers(wear::TIMERS).with_machine_faults();
+    let hosts =
+        Cluster::hosts(NODES).plant(args.mutant()).timers(wear::TIMERS).with_machine_faults();
     (1..=NODES).for_each(|node| hosts.set_names_resolve(node, true));
-    let mut run = Run::new(shop::form(hosts, &args.shop, args.profile.of_cluster().0)?, args)?;
+    let mut run =
+        Run::new(shop::form(hosts, options, args.profile.of_cluster().0)?, args, options)?;
     run.world.save_timeline(&folder.join("timeline.log"))?;
     run.world.rotate(GUESTS);
     run.traits.rate = RATE;
     run.await_safety(Instant::now())?;
-    let mut soak = Soak::open(&run, args)?;
+    let mut soak = Soak::open(&run)?;
 
     let mut repaired = Instant::now();
     let outcome = guarded(|| {
@@ -86,7 +91,7 @@ pub fn run_bad_day(args: &Args, rng: &mut ChaCha8Rng, mutant: Option<&'static st
     });
     soak.desk.check("the day", outcome);
     let mut broken = report::print_verdicts(&run);
-    println!("in all: {}", report::totals(&run));
+    println!("in all: {}", run.totals());
     broken.extend(Guests::judge(&run));
     broken.extend(judge_errands(&run));
     broken.extend(run.world.record().losses.iter().map(|it| format!("status named a loss: {it}")));
@@ -134,7 +139,7 @@ fn live(soak: &mut Soak, run: &mut Run, folder: &Path, rng: &mut ChaCha8Rng) -> 
     let unix_time = UNIX_EPOCH.elapsed()?.as_secs();
     desk.say(&format!("the day of {} bots begins at Unix time {unix_time}", bots.len()));
     let mut day = Day {
-        plan: Plan::new(length, run.args.shop.bad_day.as_deref().unwrap_or_default()),
+        plan: Plan::new(length, run.options.bad_day.as_deref().unwrap_or_default()),
         machines: (1..=NODES).map(|node| Machine { node, ..Machine::default() }).collect(),
         sicknesses: BTreeMap::new(),
         mishaps: 0,
@@ -142,7 +147,7 @@ fn live(soak: &mut Soak, run: &mut Run, folder: &Path, rng: &mut ChaCha8Rng) -> 
         desk,
         began,
     };
-    let is_worse: bool = day.run.args.shop.worse;
+    let is_worse: bool = day.run.options.worse;
     let ended = thread::scope(|scope| {
         if is_worse {
             day.plan.worsen();
@@ -161,7 +166,7 @@ fn live(soak: &mut Soak, run: &mut Run, folder: &Path, rng: &mut ChaCha8Rng) -> 
         end.max(Instant::now())
     });
     desk.say("the day is over; each conversation must now recall its messages");
-    crate::print_counts(&day.sicknesses);
+    print_counts(&day.sicknesses);
     desk.check("schedule", schedule::judge(desk, first_minute));
     desk.check("tasks", tasks::judge(desk, &desk.finished_tasks()));
     if is_worse {
@@ -177,7 +182,7 @@ struct Day<'a, 'b> {
     began: Instant,
     plan: Plan,
     machines: Vec<Machine>,
-    sicknesses: BTreeMap<sick::Case, u32>,
+    sicknesses: BTreeMap<Case, u32>,
     /// Number of mishaps so far.
     mishaps: usize,
 }
@@ -223,7 +228,7 @@ impl Day<'_, '_> {
             self.desk.count("failures of the leader's machine", machine.leads.into());
         }
         let companion = COMPANIONS[self.mishaps % COMPANIONS.len()];
-        let companion = companion.filter(|_| self.run.args.shop.worse);
+        let companion = companion.filter(|_| self.run.options.worse);
         let neighbour: u32 = (node + rng.random_range(0..NODES - 1)) % NODES + 1;
         self.mishaps += 1;
         if let Some(companion) = companion {
@@ -251,7 +256,7 @@ impl Day<'_, '_> {
         let overdue = self.run.world.record().messages.iter().filter(|it| it.is_overdue).count();
         self.desk.say(&format!(
             "so far: {}, {overdue} overdue, {} tasks, {} failed checks",
-            report::totals(self.run),
+            self.run.totals(),
             self.desk.finished_tasks().len(),
             self.desk.failure_count()
         ));
@@ -263,7 +268,7 @@ impl Day<'_, '_> {
         let cluster = &mut self.run.cluster;
         for node in 1..=NODES {
             if !cluster.has_daemon(node) {
-                power_on(cluster, node);
+                cluster.power_on(node);
             }
             cluster.trim_disks(node);
         }

@@ -2,6 +2,10 @@
 
 use std::{ops::Range, time::Duration};
 
+/// The node whose daemon never ends, because a restart would hide a leak.
+pub const SURVIVOR: u32 = 1;
+/// Shortest run in which log, audit and results reach their limits within the first half.
+pub const LEVEL_RUN: Duration = Duration::from_secs(3_600);
 /// Share by which a level may rise from the third quarter to the fourth, in percent.
 const RISE_PERCENT_MAX: u64 = 5;
 

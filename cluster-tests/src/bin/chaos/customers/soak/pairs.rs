@@ -11,12 +11,9 @@ use fleet_proto::v1::{Node, node::State};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use crate::{
-    customers::{
-        NODES,
-        run::{API_PAUSE, Run},
-    },
-    power_on,
+use crate::customers::{
+    nodes::{API_PAUSE, NODES},
+    run::Run,
 };
 
 const CLOCK_SHIFT_SECONDS: i64 = 1_800;
@@ -80,7 +77,7 @@ pub fn put_old_disk_in(run: &mut Run, node: u32, rng: &mut ChaCha8Rng) -> Result
     cut_power(run, node)?;
     run.cluster.put_disk_back(node, "fleets", &image);
     let left: Result<()> = if rng.random() { run.await_departure(node) } else { Ok(()) };
-    power_on(&mut run.cluster, node);
+    run.cluster.power_on(node);
     let repaired: Instant = Instant::now();
     left.and_then(|()| run.await_service())?;
     run.await_safety(repaired)
@@ -93,7 +90,7 @@ pub fn lose_the_heir(run: &mut Run, node: u32) -> Result<()> {
     run.send_round()?;
     cut_power(run, node)?;
     let left: Result<()> = run.await_departure(node);
-    power_on(&mut run.cluster, node);
+    run.cluster.power_on(node);
     left?;
     let is_active = |it: &Node| it.state() == State::Active && it.votes;
     run.wait("the first node's return", API_PAUSE, || {
@@ -105,7 +102,7 @@ pub fn lose_the_heir(run: &mut Run, node: u32) -> Result<()> {
     cut_power(run, heir)?;
     // A bot without a whole copy waits for its node, so no event would end this wait.
     thread::sleep(SECOND_ABSENCE);
-    power_on(&mut run.cluster, heir);
+    run.cluster.power_on(heir);
     let repaired: Instant = Instant::now();
     run.await_service()?;
     run.await_safety(repaired)

@@ -13,8 +13,8 @@ use anyhow::{Context, Result};
 use cluster_tests::Cluster;
 use fleet_proto::v1::{ClusterStatus, Node};
 
-use super::{SURVIVOR, levels};
-use crate::customers::NODES;
+use super::levels::{self, SURVIVOR};
+use crate::customers::nodes::NODES;
 
 /// The figures of a node, each with the rise that counts as noise.
 ///

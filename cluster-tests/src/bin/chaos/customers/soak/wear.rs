@@ -10,9 +10,9 @@ use std::{
 use anyhow::{Context, Result};
 
 use crate::customers::{
-    NODES,
+    nodes::{API_PAUSE, NODES},
     record::Channel,
-    run::{API_PAUSE, Run},
+    run::Run,
 };
 
 /// The day stands for weeks, so nodes read their copies back each minute instead of each day.

@@ -16,8 +16,8 @@ use fleet_proto::v1::{
 };
 
 use super::{
-    LEVEL_RUN,
     desk::{Desk, insist, rounds},
+    levels::LEVEL_RUN,
 };
 
 const FLEET: &str = "ledger";

@@ -14,10 +14,10 @@
 
 use std::{collections::VecDeque, fmt, str::FromStr, time::Duration};
 
-use crate::customers::{
+use super::{
+    cases::{BYSTANDER, Case, name},
     faults::Fault,
     record::Channel,
-    sick::{BYSTANDER, Case, name},
 };
 
 /// The product's default for the first probation.

@@ -5,7 +5,15 @@ use std::time::Duration;
 use clap::ValueEnum;
 use cluster_tests::cable::Quality;
 
-use crate::customers::record::Channel;
+use super::record::Channel;
+
+/// The node with XFS, which cannot turn read-only. This node is never the first to fall sick.
+pub const BYSTANDER: u32 = 2;
+
+/// Returns the name that a choice has on the command line.
+pub fn name(value: &impl ValueEnum) -> String {
+    value.to_possible_value().expect("no value is skipped").get_name().to_owned()
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Case {
