@@ -2,6 +2,7 @@
 #![deny(unsafe_code)]
 
 mod accept;
+mod backoff;
 pub mod clock;
 mod config;
 mod file_system;
@@ -16,6 +17,7 @@ mod timers;
 pub mod watchdog;
 
 pub use accept::next_connection;
+pub use backoff::Backoff;
 pub use config::{Config, ConfigError, LogFormat, OnShutdown, SwapUse, Webhooks};
 pub use file_system::is_in_memory;
 pub use task::spawn;

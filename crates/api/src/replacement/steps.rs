@@ -3,9 +3,9 @@
 //! A new leader repeats the step that the record names. That is safe, because the agent stays
 //! stopped until the installation is committed, and a host installs each replacement only once.
 
-use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
+use std::{error::Error, sync::Arc, time::Duration};
 
-use fleet_control::leader::driver::{Next, Rhythm, whenever_leading};
+use fleet_control::leader::driver::{Jobs, Next, Rhythm, whenever_leading};
 use fleet_core::{
     Agent, HomeMode, Key, NodeStatus, Operation, Schedulable, State,
     commands::AdvanceReplacement,
@@ -22,7 +22,6 @@ use fleet_proto::{
 use fleet_types::{AgentId, NodeId};
 use tokio::{
     sync::broadcast::error::RecvError,
-    task::{AbortHandle, JoinSet},
     time::{Instant, sleep},
 };
 use tonic::{Code, Status};
@@ -234,14 +233,11 @@ async fn lead(api: &Arc<Api>) {
     let mut duty = api.driver.add(Rhythm::new("replacement of HOMEs", &[]));
     let mut changes = api.raft.changes();
     let mut open: Vec<(AgentId, u64)> = api.raft.read(all);
-    let mut tasks = JoinSet::new();
-    let mut running: BTreeMap<u64, AbortHandle> = BTreeMap::new();
+    let mut running: Jobs<u64> = Jobs::default();
     loop {
-        while tasks.try_join_next().is_some() {}
-        running.retain(|_, task| !task.is_finished());
+        running.forget_ended();
         for (agent, id) in open {
-            let steps = Steps { api: api.clone(), agent, id };
-            running.entry(id).or_insert_with(|| tasks.spawn(steps.run()));
+            running.start(id, || Steps { api: api.clone(), agent, id }.run());
         }
         open = match duty.rest_or(Next::Change, changes.recv()).await {
             Some(Ok(keys)) => api.raft.read(|state| {

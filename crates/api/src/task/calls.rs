@@ -13,12 +13,12 @@
 //! - A call counts as told only once the chat service has the bot's words. Otherwise the owner is
 //!   asked to tell the guest.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use fleet_client::connect_node;
 use fleet_control::{
     auth::sealing::seal_text,
-    leader::driver::{Next, Rhythm, Topic, whenever_leading},
+    leader::driver::{Jobs, Next, Rhythm, Topic, whenever_leading},
     proposer::SMALL,
 };
 use fleet_core::{
@@ -36,9 +36,9 @@ use fleet_proto::{
     resource,
     storage::StoredCall,
 };
+use fleet_runtime::Backoff;
 use fleet_types::{AgentId, TaskId};
 use tokio::time::{sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Channel;
 
 use crate::Api;
@@ -213,7 +213,7 @@ impl Errand {
             self.record(step, "The stored call cannot be decrypted.").await;
             return;
         };
-        let mut pause: Duration = FIRST_PAUSE;
+        let mut backoff: Backoff = Backoff::new(FIRST_PAUSE, PAUSE_MAX);
         let mut rounds: u32 = 0;
         while self.is_due() {
             let answer: MakeCallResponse = Box::pin(self.round(&call)).await.unwrap_or_default();
@@ -224,8 +224,7 @@ impl Errand {
                 End::Unknown => CallStep::Unknown,
                 End::Repeatable if rounds == ROUNDS_MAX => CallStep::Unknown,
                 End::Repeatable | End::Unspecified => {
-                    sleep(pause).await;
-                    pause = PAUSE_MAX.min(2 * pause);
+                    sleep(backoff.next_pause()).await;
                     continue;
                 }
             };
@@ -236,21 +235,19 @@ impl Errand {
 
 async fn call_in_term(api: &Arc<Api>, term: u64) {
     let mut duty = api.driver.add(Rhythm::new("approved calls", &[Topic::Tasks]));
-    let mut running: BTreeMap<TaskId, AbortOnDropHandle<()>> = BTreeMap::new();
+    let mut running: Jobs<TaskId> = Jobs::default();
     // An earlier leader may have committed that a call has left.
     while api.read(|_| ()).await.is_err() {
         sleep(FIRST_PAUSE).await;
     }
     loop {
-        running.retain(|_, it| !it.is_finished());
+        running.forget_ended();
         api.raft.read(|state| {
             for task in state.approved_calls() {
-                running.entry(task.id).or_insert_with(|| {
-                    let may_have_left: bool = task.attempts > 0;
-                    let errand =
-                        Errand { api: api.clone(), task: task.clone(), term, may_have_left };
-                    AbortOnDropHandle::new(fleet_runtime::spawn(errand.run()))
-                });
+                let may_have_left: bool = task.attempts > 0;
+                let errand =
+                    || Errand { api: api.clone(), task: task.clone(), term, may_have_left };
+                running.start(task.id, || errand().run());
             }
         });
         duty.rest(Next::poll_if(!running.is_empty(), PAUSE_MAX)).await;

@@ -14,6 +14,7 @@ use fleet_proto::{
         open_connection_response::Part,
     },
 };
+use fleet_runtime::Backoff;
 use fleet_types::{AgentId, limits::TCP_ROUTE_WAIT_SECONDS_MAX};
 use futures::{FutureExt, StreamExt, stream};
 use tokio::{
@@ -91,7 +92,7 @@ impl Agents {
         let mut latest: String = "no answer".into();
         let trying = async {
             let began: Instant = Instant::now();
-            let mut pause: Duration = RETRY_MIN;
+            let mut backoff: Backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
             loop {
                 let linked: Result<TcpLink, Status> = self.link(client).await;
                 let is_at_once: bool = linked.is_ok() && began.elapsed() < AT_ONCE;
@@ -103,8 +104,7 @@ impl Agents {
                     Ok(link) => return Some(link),
                     Err(refusal) => latest = refusal.message().into(),
                 }
-                sleep(pause).await;
-                pause = RETRY_MAX.min(pause * 2);
+                sleep(backoff.next_pause()).await;
             }
         };
         let seconds: u64 = TCP_ROUTE_WAIT_SECONDS_MAX;

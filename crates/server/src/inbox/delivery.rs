@@ -4,12 +4,12 @@
 //! loss of a node, the agent may so get a request twice. The leader drops no request: one that the
 //! agent refuses, or fails for a day, is kept until somebody replays or discards it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use fleet_api::Api;
 use fleet_control::{
     auth::{keyring::Keyring, sealing::open_webhook},
-    leader::driver::{Next, Rhythm, Topic, whenever_leading},
+    leader::driver::{Jobs, Next, Rhythm, Topic, whenever_leading},
 };
 use fleet_core::{
     Agent, Operation,
@@ -20,10 +20,7 @@ use fleet_ingress::{Backend, Connection, webhooks::deliver};
 use fleet_proto::{error::reason, storage::HttpRequest, v1::agent::State as AgentState};
 use fleet_runtime::clock;
 use fleet_types::{AgentId, limits::WEBHOOKS_REPEATED_MS};
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     service::{path_of, running, stored_as},
@@ -67,27 +64,21 @@ impl Courier {
     async fn lead(&self) {
         let rhythm = Rhythm::new("delivery of stored webhooks", &[Topic::Webhooks]);
         let mut duty = self.api.driver.add(rhythm.with_pause(GATHER));
-        let mut tasks: JoinSet<AgentId> = JoinSet::new();
-        let mut served: BTreeSet<AgentId> = BTreeSet::new();
+        let mut queues: Jobs<AgentId> = Jobs::default();
         loop {
-            let new: Vec<AgentId> = self.api.raft.read(|state| {
-                let unserved = state.agents_with_webhooks().filter(|id| !served.contains(id));
-                unserved.filter(|id| state.waiting_webhooks(id).next().is_some()).cloned().collect()
+            queues.forget_ended();
+            self.api.raft.read(|state| {
+                let is_waiting = |id: &&AgentId| state.waiting_webhooks(id).next().is_some();
+                for id in state.agents_with_webhooks().filter(is_waiting) {
+                    queues.start(id.clone(), || self.clone().empty_queue(id.clone()));
+                }
             });
-            for id in new {
-                served.insert(id.clone());
-                tasks.spawn(self.clone().empty_queue(id));
-            }
-            if tasks.is_empty() {
-                duty.rest(Next::Change).await;
-            } else if let Some(Some(id)) = duty.rest_or(Next::Change, tasks.join_next()).await {
-                served.remove(&id.expect("no task panics"));
-            }
+            duty.rest_or(Next::Change, queues.next_end()).await;
         }
     }
 
     /// Tries the requests of an agent until none waits any more.
-    async fn empty_queue(self, id: AgentId) -> AgentId {
+    async fn empty_queue(self, id: AgentId) {
         let mut turns: Turns = Turns::default();
         let mut back_since: Instant = Instant::now();
         loop {
@@ -99,7 +90,7 @@ impl Courier {
                 Some(webhook) => {
                     Box::pin(self.take_turn(&webhook, &mut turns, &mut back_since)).await;
                 }
-                None if is_empty => return id,
+                None if is_empty => return,
                 None => sleep(AWAY_PAUSE).await,
             }
         }

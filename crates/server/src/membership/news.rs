@@ -12,7 +12,7 @@ use fleet_proto::{
     },
     v1::Member,
 };
-use fleet_runtime::clock;
+use fleet_runtime::{Backoff, clock};
 use fleet_types::NodeId;
 use tokio::{
     sync::{mpsc, watch},
@@ -68,7 +68,7 @@ pub(crate) async fn run(identity: Identity, node: NodeId, members: watch::Receiv
         while let Some(news) = waiting.recv().await {
             let request_id: String = fleet_client::request_id();
             let request = TellNewsRequest { node_id: node.0, request_id, news: Some(news) };
-            let mut pause: Duration = RETRY_MIN;
+            let mut backoff: Backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
             'asking: loop {
                 let voters: Vec<Member> = members.borrow().clone();
                 for voter in &voters {
@@ -76,8 +76,7 @@ pub(crate) async fn run(identity: Identity, node: NodeId, members: watch::Receiv
                         break 'asking;
                     }
                 }
-                sleep(pause).await;
-                pause = (pause * 2).min(RETRY_MAX);
+                sleep(backoff.next_pause()).await;
             }
         }
     };

@@ -3,7 +3,7 @@
 //! The leader records the end after the place has the result. A new leader may therefore repeat a
 //! message to a notifier. A bot drops the repeat, because the task's id is its request id.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use fleet_client::connect_node;
 use fleet_control::{
@@ -12,7 +12,7 @@ use fleet_control::{
         gate::HOPS_HEADER,
         sealing::{open_target, open_text},
     },
-    leader::driver::whenever_leading,
+    leader::driver::{Jobs, whenever_leading},
 };
 use fleet_core::{
     Operation, Rejection, State,
@@ -25,10 +25,9 @@ use fleet_proto::{
     resource,
     v1::{self, conversation_service_client::ConversationServiceClient, notifier::Kind},
 };
-use fleet_runtime::clock;
+use fleet_runtime::{Backoff, clock};
 use fleet_types::{AgentId, FleetName, NotifierName};
 use tokio::time::{sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Status, metadata::MetadataValue};
 
 use super::{
@@ -162,7 +161,7 @@ impl Api {
 }
 
 async fn finish(api: Arc<Api>, task: Task) {
-    let mut pause = POLL;
+    let mut backoff: Backoff = Backoff::new(POLL, PAUSE_MAX);
     let patience_ms: u64 = if task.is_call() { CALL_PATIENCE_MS } else { PATIENCE_MS };
     let told = loop {
         match api.pass_on(&task).await {
@@ -171,9 +170,8 @@ async fn finish(api: Arc<Api>, task: Task) {
             Err(Miss::Passing(why)) if clock::cluster_now() > task.ended.plus_ms(patience_ms) => {
                 break Told::Failed(why);
             }
-            Err(Miss::Passing(_)) => sleep(pause).await,
+            Err(Miss::Passing(_)) => sleep(backoff.next_pause()).await,
         }
-        pause = PAUSE_MAX.min(2 * pause);
     };
     let end = Operation::EndTelling(EndTelling { task: task.id, told });
     while api.proposer.submit(end.clone()).await.is_err() {
@@ -183,13 +181,13 @@ async fn finish(api: Arc<Api>, task: Task) {
 
 /// Sends one result at a time to each bot and each notifier, so that results keep their order.
 async fn pass_on_in_term(api: &Arc<Api>, term: u64) {
-    let mut running: BTreeMap<(FleetName, String), AbortOnDropHandle<()>> = BTreeMap::new();
+    let mut running: Jobs<(FleetName, String)> = Jobs::default();
     // A current board shows that this leader has applied what earlier leaders have sent.
     while api.board.status().is_none_or(|it| it.term != term) {
         sleep(POLL).await;
     }
     loop {
-        running.retain(|_, it| !it.is_finished());
+        running.forget_ended();
         api.raft.read(|state| {
             for task in state.undelivered_tasks().filter(|it| it.is_untold()) {
                 let place = match task.terms.tell.as_deref() {
@@ -199,10 +197,8 @@ async fn pass_on_in_term(api: &Arc<Api>, term: u64) {
                     Some(Tell::Conversation { bot: Some(bot), .. }) => bot.to_string(),
                     _ => task.agent.agent.to_string(),
                 };
-                let start = || {
-                    AbortOnDropHandle::new(fleet_runtime::spawn(finish(api.clone(), task.clone())))
-                };
-                running.entry((task.agent.fleet.clone(), place)).or_insert_with(start);
+                let key = (task.agent.fleet.clone(), place);
+                running.start(key, || finish(api.clone(), task.clone()));
             }
         });
         sleep(POLL).await;

@@ -13,6 +13,7 @@
 //! - A loop without a deadline makes a pass once a minute, in case it has missed a change.
 //! - [`Driver::troubles`] names each loop that has hung or failed for a minute.
 
+mod jobs;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -27,6 +28,7 @@ use std::{
 use fleet_raft::Node;
 use fleet_runtime::watchdog::{Pulse, Watchdog};
 use futures::FutureExt;
+pub use jobs::Jobs;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, sleep_until},

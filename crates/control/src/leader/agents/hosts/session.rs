@@ -35,6 +35,7 @@ use fleet_proto::{
     },
     v1::{self, Member},
 };
+use fleet_runtime::Backoff;
 use fleet_types::{AgentId, Epoch, NodeId, SecretName, limits};
 use tokio::{
     sync::{Notify, watch},
@@ -129,7 +130,7 @@ impl Session {
             tracing::error!(node.id = self.node.0, address, "the node's address is malformed");
             return;
         };
-        let mut pause = RETRY_MIN;
+        let mut backoff: Backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
             let began = Instant::now();
             let leader = self.leader.clone();
@@ -150,10 +151,9 @@ impl Session {
             // Double the pause for a host that does not answer, and start over after a session that
             // lasted.
             if began.elapsed() > RETRY_MAX {
-                pause = RETRY_MIN;
+                backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 
