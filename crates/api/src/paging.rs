@@ -6,8 +6,11 @@
 
 use std::ops::Bound;
 
-use fleet_proto::error::invalid_field;
-use fleet_types::limits::{PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX};
+use fleet_proto::{error::invalid_field, resource};
+use fleet_types::{
+    FleetName,
+    limits::{PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX},
+};
 use prost::{Message, Name};
 use tonic::Status;
 
@@ -19,6 +22,11 @@ const SEPARATOR: char = '~';
 /// Size in bytes from which on a page takes no further record, however many the caller asks for.
 /// Clients accept 4 MiB by default, and every record is smaller than the remaining 1 MiB.
 const PAGE_BYTES: usize = 3 << 20;
+
+/// Reads the `parent` of a list. Returns none for `fleets/-`, which stands for all fleets.
+pub(super) fn listed_fleet(parent: &str) -> Result<Option<FleetName>, Status> {
+    (parent != "fleets/-").then(|| resource::parse_fleet("parent", parent)).transpose()
+}
 
 /// The page that a caller asks for, while it is being filled.
 pub(super) struct Page<T> {

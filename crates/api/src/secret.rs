@@ -38,7 +38,7 @@ use super::{
     Api,
     change::{parse_at_once, parse_trial},
     key_trials::check_accepted,
-    paging::Page,
+    paging::{Page, listed_fleet},
 };
 
 /// Returns the number of the value that the owner of a secret asks for; 0 for no value.
@@ -203,10 +203,7 @@ impl SecretService for Api {
         let caller = Caller::of(&request)?;
 
         let request = request.into_inner();
-        let fleet = match request.parent.as_str() {
-            "fleets/-" => None,
-            parent => Some(resource::parse_fleet("parent", parent)?),
-        };
+        let fleet: Option<FleetName> = listed_fleet(&request.parent)?;
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| resource::parse_secret("page_token", name))?;
         self.read(|state| {

@@ -24,7 +24,11 @@ use fleet_runtime::clock;
 use fleet_types::{AgentId, Day, FleetName, InvalidDate, Month, limits::USAGE_DAYS};
 use tonic::{Request, Response, Status};
 
-use super::{Api, budgets::Standing, paging::Page};
+use super::{
+    Api,
+    budgets::Standing,
+    paging::{Page, listed_fleet},
+};
 
 /// Returns the days that a request asks for, if the state can give their exact sum.
 fn period(
@@ -155,10 +159,7 @@ impl UsageService for Api {
     ) -> Result<Response<ListUsageResponse>, Status> {
         let caller = Caller::of(&request)?;
         let request = request.into_inner();
-        let fleet = match request.parent.as_str() {
-            "fleets/-" => None,
-            parent => Some(resource::parse_fleet("parent", parent)?),
-        };
+        let fleet: Option<FleetName> = listed_fleet(&request.parent)?;
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let names =
             (page.start(|name| resource::parse_agent("page_token", name))?, Bound::Unbounded);

@@ -50,6 +50,20 @@ pub(super) fn is_repeated(state: &State, request: Option<&fleet_core::Request>) 
     known.zip(request).is_some_and(|(known, request)| known.fingerprint == request.fingerprint)
 }
 
+/// Chooses a version and a node for each new agent of a fleet.
+pub(super) fn place_new(
+    planner: &mut Planner<'_>,
+    fleet: &FleetName,
+    mut agents: Vec<ParsedAgent>,
+) -> Vec<AgentDraft> {
+    choose_versions(planner.state(), fleet, &mut agents);
+    let named: Vec<_> = agents.iter().map(|wanted| (&wanted.name, &wanted.spec)).collect();
+    let nodes = planner.choose_new(fleet, &named);
+    let draft =
+        |(ParsedAgent { name, spec, desired }, node)| AgentDraft { name, spec, desired, node };
+    agents.into_iter().zip(nodes).map(draft).collect()
+}
+
 /// Returns an agent as a call would create it.
 pub(super) fn planned_agent(state: &State, fleet: &FleetName, draft: &AgentDraft) -> Agent {
     let id = AgentId { fleet: fleet.clone(), agent: draft.name.clone() };
@@ -107,7 +121,7 @@ impl Api {
             return Err(invalid_field("LIMIT_REACHED", "requests", &bytes.to_string(), why));
         }
         let bundles = self.receive_files(&fleet, None, of_requests(requests))?;
-        let mut wanted = self.parse_all(options.path, &fleet, requests, defaults)?;
+        let wanted = self.parse_all(options.path, &fleet, requests, defaults)?;
         self.check_versions(wanted.iter().map(|agent| &agent.spec))?;
         let bots = wanted.iter().filter(|it| it.spec.bot.is_some());
         let bots = bots.map(|it| it.stated(&fleet, defaults, &bundles)).collect();
@@ -119,16 +133,7 @@ impl Api {
         let key = options.key;
         let admission = admission(options.allow_overcommit);
         let plan = move |planner: &mut Planner<'_>| {
-            choose_versions(planner.state(), &fleet, &mut wanted);
-            let named: Vec<_> = wanted.iter().map(|wanted| (&wanted.name, &wanted.spec)).collect();
-            let nodes = planner.choose_new(&fleet, &named);
-            let draft = |(ParsedAgent { name, spec, desired }, node)| AgentDraft {
-                name,
-                spec,
-                desired,
-                node,
-            };
-            let agents = wanted.into_iter().zip(nodes).map(draft).collect();
+            let agents = place_new(planner, &fleet, wanted);
             CreateAgents { fleet, agents, admission }
         };
         if options.validate_only {

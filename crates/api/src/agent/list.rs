@@ -14,7 +14,10 @@ use fleet_proto::{
 use fleet_types::{AgentId, FleetName, Labels};
 use tonic::Status;
 
-use crate::{Api, paging::Page};
+use crate::{
+    Api,
+    paging::{Page, listed_fleet},
+};
 
 /// Most agents that are read at once, because commands wait while the state is read.
 const READ_MAX: usize = 1_000;
@@ -31,10 +34,7 @@ struct Filter {
 
 impl Filter {
     fn parse(request: &ListAgentsRequest, caller: Caller) -> Result<Self, Status> {
-        let fleet = match request.parent.as_str() {
-            "fleets/-" => None,
-            parent => Some(resource::parse_fleet("parent", parent)?),
-        };
+        let fleet: Option<FleetName> = listed_fleet(&request.parent)?;
         let state = |number: &i32| match agent::State::try_from(*number) {
             Ok(agent::State::Unspecified) | Err(_) => {
                 let why = "is not a state of agents; use STATE_READY, for example";

@@ -16,9 +16,8 @@ use fleet_types::{AgentId, FleetName, limits};
 use tonic::Status;
 
 use super::{
-    create::{admission, planned_agent},
+    create::{admission, place_new, planned_agent},
     parse::ParsedAgent,
-    versions::choose_versions,
 };
 use crate::{
     Api,
@@ -70,20 +69,11 @@ impl ParsedFleets {
 
     /// Chooses a node for each agent.
     pub(super) fn place(self, planner: &mut Planner<'_>, admission: Admission) -> CreateAll {
-        let mut place = |(fleet, mut agents): (FleetName, Vec<ParsedAgent>)| {
-            choose_versions(planner.state(), &fleet, &mut agents);
-            let named: Vec<_> = agents.iter().map(|wanted| (&wanted.name, &wanted.spec)).collect();
-            let nodes = planner.choose_new(&fleet, &named);
-            let draft = |(ParsedAgent { name, spec, desired }, node)| AgentDraft {
-                name,
-                spec,
-                desired,
-                node,
-            };
-            let drafts: Vec<AgentDraft> = agents.into_iter().zip(nodes).map(draft).collect();
+        let place = |(fleet, agents): (FleetName, Vec<ParsedAgent>)| {
+            let drafts: Vec<AgentDraft> = place_new(planner, &fleet, agents);
             (fleet, drafts)
         };
-        let agents = self.agents.into_iter().map(&mut place).collect();
+        let agents = self.agents.into_iter().map(place).collect();
         CreateAll { fleets: self.new, agents, admission }
     }
 }

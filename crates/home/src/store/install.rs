@@ -147,17 +147,7 @@ impl Work {
     /// Makes a point of a complete copy that nothing updates any more.
     pub(crate) fn leave_copy(&mut self) -> Result<(), StoreError> {
         if let Some(copy) = self.store.copy_label() {
-            let CopyLabel { uid, generation, base, bytes, synced, .. } = copy;
-            let label = PointLabel {
-                uid,
-                generation,
-                at_ms: to_ms(synced),
-                bytes,
-                base,
-                digest: copy.digest,
-                is_replaced: false,
-            };
-            self.leave(&self.path("copy"), &label)?;
+            self.leave(&self.path("copy"), &PointLabel::of_copy(&copy))?;
         }
         self.delete("copy.json")
     }

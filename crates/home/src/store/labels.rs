@@ -10,6 +10,8 @@ use std::{
 use fleet_types::StateNumber;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use super::to_ms;
+
 /// Describes the HOME that an agent uses, or has used, on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HomeLabel {
@@ -125,6 +127,14 @@ pub(super) struct PointLabel {
     /// True for a HOME that a restore or an import has replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_replaced: bool,
+}
+
+impl PointLabel {
+    /// Describes a point that has the files of a copy.
+    pub(super) fn of_copy(copy: &CopyLabel) -> Self {
+        let CopyLabel { uid, generation, base, bytes, digest, synced, .. } = *copy;
+        Self { uid, generation, at_ms: to_ms(synced), bytes, base, digest, is_replaced: false }
+    }
 }
 
 /// Reads a label. Returns none if it does not exist or is not valid.

@@ -196,18 +196,8 @@ impl Work {
         copy: &CopyLabel,
         now: SystemTime,
     ) -> Result<(), StoreError> {
-        let CopyLabel { uid, generation, base, bytes, synced, .. } = *copy;
         let new = self.link(&self.path("copy"), &Skip::default())?;
-        let label = PointLabel {
-            uid,
-            generation,
-            at_ms: to_ms(synced),
-            bytes,
-            base,
-            digest: copy.digest,
-            is_replaced: false,
-        };
-        self.add_point(prefix, &new, &label, now).map(drop)
+        self.add_point(prefix, &new, &PointLabel::of_copy(copy), now).map(drop)
     }
 
     /// Makes a point of a HOME or copy that is no longer used, and returns the point's name.
