@@ -107,6 +107,8 @@ impl Turn {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     #[test]
@@ -121,5 +123,17 @@ mod tests {
         assert!(small.resize(1 << 20).is_err());
         drop(large);
         assert!(small.resize(1 << 20).is_ok() && admit("a", 0).is_ok());
+    }
+
+    #[test]
+    fn a_fleet_gets_its_turn_before_the_further_manifests_of_a_busy_fleet() {
+        let pool = Arc::new(Admission::default());
+        let [busy, quiet] = ["busy", "quiet"].map(|it| pool.admit(it.parse().ok(), 0).unwrap());
+        let mut running: Vec<Turn> =
+            (0..TURNS_MAX).map(|_| busy.turn().now_or_never().unwrap()).collect();
+        let mut waiting = [&busy, &quiet].map(|it| Box::pin(it.turn()));
+        assert!(waiting.iter_mut().all(|it| it.as_mut().now_or_never().is_none()));
+        running.pop();
+        assert!(waiting[1].as_mut().now_or_never().is_some());
     }
 }

@@ -458,6 +458,8 @@ impl TaskFileService for TaskFiles {
 #[cfg(test)]
 mod tests {
     use fleet_types::Timestamp;
+    use futures::future::join_all;
+    use tokio::{runtime::Builder, time::timeout};
 
     use super::*;
 
@@ -477,5 +479,28 @@ mod tests {
         clock::set_told(Timestamp(clock::now().0 - 100 * 86_400_000));
         files.0.sweep().unwrap();
         assert_eq!(terms_of_a_week.map(|it| it.exists()), [true, false]);
+    }
+
+    #[test]
+    fn a_fleet_whose_task_files_hang_leaves_threads_for_another_fleet() {
+        // A daemon has this number of threads for blocking work.
+        let runtime =
+            Builder::new_current_thread().max_blocking_threads(32).enable_time().build().unwrap();
+        let root = tempfile::tempdir().unwrap();
+        let files: TaskFiles =
+            runtime.block_on(async { TaskFiles::open(root.path(), &root.path().join("homes")) });
+        let [noisy, quiet]: [TaskFolder; 2] = ["noisy/a", "quiet/a"]
+            .map(|agent| files.folder(&agent.parse().unwrap(), &RunAttemptRequest::default()));
+        let of_noisy: Arc<Mutex<Latest>> = files.0.latest(&noisy.agent);
+        let hang: MutexGuard<'_, Latest> = of_noisy.lock().unwrap();
+        let has_passed: bool = runtime.block_on(async {
+            tokio::select! {
+                biased;
+                _ = join_all((0..40).map(|_| noisy.open())) => false,
+                ended = timeout(Duration::from_secs(30), quiet.open()) => ended.is_ok(),
+            }
+        });
+        drop(hang);
+        assert!(has_passed);
     }
 }
