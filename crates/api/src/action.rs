@@ -10,7 +10,7 @@ use std::{
 };
 
 use fleet_client::connect_node;
-use fleet_control::{auth::caller::Caller, places::Places};
+use fleet_control::auth::caller::Caller;
 use fleet_core::{Agent, Node, NodeStatus, Rejection, State};
 use fleet_proto::{
     error::{from_rejection, invalid_field, status},
@@ -23,6 +23,7 @@ use fleet_proto::{
         WatchActionsResponse, action_service_server::ActionService,
     },
 };
+use fleet_runtime::shares::Pool;
 use fleet_types::{AgentId, FleetName, NodeId, limits::WATCHERS_MAX, share};
 use futures::{
     StreamExt,
@@ -47,12 +48,12 @@ const QUIET_MAX: Duration = Duration::from_secs(2);
 /// Serves `ActionService`.
 pub(crate) struct Service {
     api: Arc<Api>,
-    followers: Places,
+    followers: Pool<FleetName>,
 }
 
 impl Service {
     pub(crate) fn new(api: Arc<Api>) -> Self {
-        Self { api, followers: Places::new(WATCHERS_MAX) }
+        Self { api, followers: Pool::for_customers(WATCHERS_MAX) }
     }
 }
 
@@ -287,7 +288,7 @@ impl ActionService for Service {
             reader.positions = parse_token(&resume_token)?;
             limit = LIMIT_MAX;
         }
-        let Some(place) = self.followers.take(caller.first_fleet()) else {
+        let Some(place) = self.followers.take(caller.first_fleet().cloned()) else {
             let why: String = format!(
                 "at most {WATCHERS_MAX} streams of WatchActions may be open, and {} for the grants \
                  of one fleet: close some pages",

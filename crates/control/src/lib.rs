@@ -24,7 +24,6 @@ pub mod data_dir;
 pub mod leader;
 pub mod lease;
 pub mod network;
-pub mod places;
 pub mod proposer;
 pub mod recovery;
 pub mod registration;

@@ -22,15 +22,16 @@ use fleet_core::{
     scheduler::{loss_check::LossCheck, planner::Planner},
 };
 use fleet_raft::{Node, ProposeError};
-use fleet_runtime::clock;
-use fleet_types::{NodeId, Revision, limits};
+use fleet_runtime::{
+    clock,
+    shares::{Part, Pool},
+};
+use fleet_types::{FleetName, NodeId, Revision, limits};
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
 };
 use tonic::{Code, Status};
-
-use crate::places::{Place, Places};
 
 use fleet_proto::error::{from_rejection_in, status};
 
@@ -67,7 +68,7 @@ tokio::task_local! {
     /// The id of the grant, if a provisioner has made the call that this task answers.
     pub(crate) static PROVISIONER: Option<UniqueId>;
     /// The fleet whose grant or agent has made the call that this task answers.
-    pub(crate) static OF_FLEET: Option<fleet_types::FleetName>;
+    pub(crate) static OF_FLEET: Option<FleetName>;
 }
 
 /// Returns whether this task answers the call of an admin.
@@ -110,7 +111,7 @@ struct Job {
     planned_at: Option<Revision>,
     if_ids: Vec<UniqueId>,
     /// Counts the command against the share of its fleet, also after its caller has hung up.
-    _place: Option<Place>,
+    _place: Option<Part<FleetName>>,
 }
 
 /// A handle to the proposer. Clones share it.
@@ -122,7 +123,7 @@ pub struct Proposer {
     term: Option<u64>,
     jobs: mpsc::Sender<Job>,
     /// The part of the queue for the callers of fleets. The rest stays free for the cluster.
-    places: Places,
+    places: Pool<FleetName>,
 }
 
 /// Returns the status for a call that this node cannot serve because it does not lead.
@@ -151,7 +152,7 @@ impl Proposer {
     pub fn start(raft: Node) -> Self {
         let (jobs, queue) = mpsc::channel(WAITING_MAX);
         fleet_runtime::spawn(run(raft.clone(), queue));
-        Self { raft, term: None, jobs, places: Places::new(WAITING_MAX / 2) }
+        Self { raft, term: None, jobs, places: Pool::for_customers(WAITING_MAX / 2) }
     }
 
     /// Returns a handle for decisions of a term. Its commands are refused once the term is over.
@@ -189,8 +190,7 @@ impl Proposer {
             status(Code::Unavailable, "OVERLOADED", message, &[])
         };
         let fleet = OF_FLEET.try_with(Clone::clone).ok().flatten();
-        let place =
-            fleet.map(|it| self.places.take(Some(&it)).ok_or_else(overloaded)).transpose()?;
+        let place = fleet.map(|it| self.places.take(it).ok_or_else(overloaded)).transpose()?;
         let by_admin = is_by_admin();
         let planned_at = PLANNED_AT.try_with(|it| *it).ok().flatten();
         let if_ids: Vec<UniqueId> = provisioner().into_iter().chain(stated_ids()).collect();

@@ -71,7 +71,6 @@ const ORDER: &[(&str, &[&str])] = &[
         "control",
         &[
             "test_records",
-            "places",
             "proposer",
             "network",
             "auth",

@@ -4,17 +4,14 @@
 //! grows with the manifest. Reading and comparing take far more for a moment, so they need a
 //! [`Turn`].
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::sync::Arc;
 
 use fleet_proto::error::status;
+use fleet_runtime::shares::{self, Part, Pool, Queue, in_turn};
 use fleet_types::{
     FleetName,
     limits::{MANIFEST_CALLS_MAX, MANIFEST_CALLS_PER_FLEET_MAX},
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Code, Status};
 
 /// Most calls that read or compare a manifest at the same time.
@@ -23,13 +20,15 @@ const TURNS_MAX: usize = 2;
 /// The open calls.
 pub(super) struct Admission {
     /// Their weights by the first fleet of their grants; none for callers of the whole cluster.
-    weights: Mutex<BTreeMap<Option<FleetName>, usize>>,
-    turns: Arc<Semaphore>,
+    weights: Pool<FleetName>,
+    /// One fleet may have all turns, but the fleets alternate while several wait.
+    turns: Queue<Option<FleetName>>,
 }
 
 impl Default for Admission {
     fn default() -> Self {
-        Self { weights: Mutex::default(), turns: Arc::new(Semaphore::new(TURNS_MAX)) }
+        let weights: Pool<FleetName> = Pool::new(MANIFEST_CALLS_MAX, MANIFEST_CALLS_PER_FLEET_MAX);
+        Self { weights, turns: Queue::new(TURNS_MAX, TURNS_MAX) }
     }
 }
 
@@ -40,7 +39,8 @@ impl Admission {
         fleet: Option<FleetName>,
         bytes: usize,
     ) -> Result<Share, Status> {
-        let mut share = Share { pool: self.clone(), fleet, weight: 0 };
+        let weight: Part<FleetName> = self.weights.empty_part(fleet.clone());
+        let mut share = Share { pool: self.clone(), fleet, weight };
         share.resize(bytes)?;
         Ok(share)
     }
@@ -50,7 +50,7 @@ impl Admission {
 pub(super) struct Share {
     pool: Arc<Admission>,
     fleet: Option<FleetName>,
-    weight: usize,
+    weight: Part<FleetName>,
 }
 
 impl Share {
@@ -58,36 +58,21 @@ impl Share {
     pub(super) fn resize(&mut self, bytes: usize) -> Result<(), Status> {
         // A single call within the limits of manifests must always fit.
         let weight = (1 + (bytes >> 20)).min(MANIFEST_CALLS_PER_FLEET_MAX);
-        let mut weights = self.pool.weights.lock().expect("no holder panics");
-        let total = weights.values().sum::<usize>() - self.weight + weight;
-        let own = weights.get(&self.fleet).unwrap_or(&0) - self.weight + weight;
-        if total > MANIFEST_CALLS_MAX || self.fleet.is_some() && own > MANIFEST_CALLS_PER_FLEET_MAX
-        {
+        if !self.weight.resize(weight) {
             let why = "the leader holds too many manifests: try again when other calls have ended";
             return Err(status(Code::Unavailable, "OVERLOADED", why, &[]));
         }
-        weights.insert(self.fleet.clone(), own);
-        self.weight = weight;
         Ok(())
     }
 
     /// Waits for a turn.
     pub(super) async fn turn(&self) -> Turn {
-        let permit = self.pool.turns.clone().acquire_owned().await;
-        Turn(Arc::new(permit.expect("nobody closes the semaphore")))
-    }
-}
-
-impl Drop for Share {
-    fn drop(&mut self) {
-        let mut weights = self.pool.weights.lock().expect("no holder panics");
-        weights.entry(self.fleet.take()).and_modify(|own| *own -= self.weight);
-        weights.retain(|_, own| *own > 0);
+        Turn(Arc::new(self.pool.turns.take(&self.fleet).await))
     }
 }
 
 /// The permission to read or compare a manifest.
-pub(super) struct Turn(Arc<OwnedSemaphorePermit>);
+pub(super) struct Turn(Arc<shares::Turn>);
 
 impl Turn {
     /// Runs `work` beside the threads of the API. The turn lasts until the work has ended, even if
@@ -96,12 +81,7 @@ impl Turn {
         &self,
         work: impl FnOnce() -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
-        let permit = self.0.clone();
-        let done = tokio::task::spawn_blocking(move || {
-            let _held = permit;
-            work()
-        });
-        done.await.map_err(|error| Status::internal(error.to_string()))?
+        in_turn(self.0.clone(), work).await.map_err(|error| Status::internal(error.to_string()))?
     }
 }
 

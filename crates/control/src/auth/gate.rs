@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_client::GrantToken;
+use fleet_client::{GrantToken, addresses::machine};
 use fleet_core::{Rejection, State, model::Provider};
 use fleet_proto::{
     error::from_rejection,
@@ -29,6 +29,7 @@ use fleet_proto::{
     v1::{ConnectionStart, OpenConnectionRequest, open_connection_request::Part},
 };
 use fleet_raft::Node;
+use fleet_runtime::shares::{self, Pool};
 use fleet_types::{ClusterId, NodeId, Principal};
 use futures::{FutureExt, future::BoxFuture};
 use http::{HeaderMap, HeaderValue, Request, Response};
@@ -52,7 +53,6 @@ use super::{
 };
 use crate::{
     network::{
-        connection_limits::{Slot, SlotLimits, Slots},
         deadline,
         forwarding::{Destination, ForwardedCall, Forwarder},
         methods::{Answerer, Callers, METRICS, Method},
@@ -69,7 +69,8 @@ pub const HOPS_HEADER: &str = "fleet-passed-on";
 const HOPS_MAX: u32 = 2;
 /// Most simultaneous calls of callers without a certificate, who can ask to join and for a node's
 /// health. The number is limited because each call takes memory until it is answered.
-const ANONYMOUS_MAX: SlotLimits = SlotLimits { total: 64, per_machine: 8 };
+const ANONYMOUS_MAX: usize = 64;
+const ANONYMOUS_PER_MACHINE_MAX: usize = 8;
 /// Longest time for a call without a certificate, including its arrival.
 const ANONYMOUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most certificates whose holders are remembered.
@@ -100,7 +101,7 @@ pub struct Gate {
     /// Reaches the leader; none where only nodes call.
     pub(super) leader: Option<Arc<LeaderLink>>,
     known: Arc<Mutex<HashMap<Vec<u8>, Option<Holder>>>>,
-    anonymous_calls: Slots,
+    anonymous_calls: Pool<IpAddr>,
     /// Knows the nodes and the grants; none on a worker.
     pub(super) raft: Option<Node>,
     /// Knows what the leader last reported to this node.
@@ -192,7 +193,7 @@ impl Gate {
             forwarder: None,
             leader: None,
             known: Arc::default(),
-            anonymous_calls: Slots::default(),
+            anonymous_calls: Pool::new(ANONYMOUS_MAX, ANONYMOUS_PER_MACHINE_MAX),
             raft: None,
             host: None,
         }
@@ -248,11 +249,9 @@ impl Gate {
     }
 
     /// Takes a slot for the call of a caller without a known credential, if a slot is free.
-    fn take_slot(&self, from: IpAddr) -> Result<Slot, Status> {
+    fn take_slot(&self, from: IpAddr) -> Result<shares::Part<IpAddr>, Status> {
         let busy = "too many callers without a certificate at once; try again";
-        self.anonymous_calls
-            .take(from, ANONYMOUS_MAX)
-            .ok_or_else(|| unavailable("OVERLOADED", busy))
+        self.anonymous_calls.take(machine(from)).ok_or_else(|| unavailable("OVERLOADED", busy))
     }
 
     /// Returns the sender of a call, unless the certificate and the headers rule the call out.
@@ -555,7 +554,7 @@ mod tests {
             fleet_proto::error::reason(&status).as_deref() == Some("OVERLOADED")
         };
         let began = Instant::now();
-        let mut waiting: Vec<_> = (0..ANONYMOUS_MAX.per_machine).map(|_| ask()).collect();
+        let mut waiting: Vec<_> = (0..ANONYMOUS_PER_MACHINE_MAX).map(|_| ask()).collect();
         for answer in &mut waiting {
             assert!(futures::poll!(answer).is_pending());
         }

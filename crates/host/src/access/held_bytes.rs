@@ -6,7 +6,7 @@
 //! - The reading goes on during a barrier, and all bytes that it finds share the next barrier.
 //! - A connection has at most two batches in memory.
 
-use std::{io, mem, pin::pin};
+use std::{io, mem, pin::pin, sync::LazyLock};
 
 use fleet_runtime::shares::{Part, Pool};
 use fleet_types::FleetName;
@@ -24,7 +24,7 @@ const PART_BYTES: usize = 64 << 10;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Permits for the large batches of this node. A connection without one needs more barriers.
-static LARGE_BATCHES: Pool = Pool::new(128);
+static LARGE_BATCHES: LazyLock<Pool<FleetName>> = LazyLock::new(|| Pool::with_reserve(128));
 
 /// Bytes that share a barrier.
 #[derive(Default)]
@@ -32,14 +32,14 @@ struct Batch {
     bytes: Vec<u8>,
     /// Set if the stream has ended behind these bytes.
     end: Option<io::Result<()>>,
-    permit: Option<Part>,
+    permit: Option<Part<FleetName>>,
 }
 
 impl Batch {
     /// Returns the number of bytes that the batch can still take.
     fn room(&mut self, fleet: &FleetName) -> usize {
         if self.bytes.len() >= PART_BYTES && self.permit.is_none() {
-            self.permit = LARGE_BATCHES.take(fleet);
+            self.permit = LARGE_BATCHES.take(fleet.clone());
         }
         let most: usize = if self.permit.is_some() { BATCH_BYTES_MAX } else { PART_BYTES };
         if self.end.is_some() { 0 } else { most - self.bytes.len() }
@@ -199,7 +199,8 @@ mod tests {
     #[tokio::test]
     async fn a_large_result_takes_bounded_memory_and_few_barriers() {
         let greedy: FleetName = "greedy".parse().unwrap();
-        let _others: Vec<Part> = std::iter::from_fn(|| LARGE_BATCHES.take(&greedy)).collect();
+        let _others: Vec<Part<FleetName>> =
+            std::iter::from_fn(|| LARGE_BATCHES.take(greedy.clone())).collect();
         let mut scene = Scene::new();
         let result = Vec::from_iter((0..251_u8).cycle().take(8 * BATCH_BYTES_MAX));
         let mut unsent: &[u8] = &result;

@@ -3,28 +3,24 @@
 //! Replies and links outlast their callers, so no limit on connections bounds them. A customer
 //! could otherwise use up the sockets and the memory of the daemon.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::sync::{LazyLock, OnceLock};
 
 use fleet_runtime::{
     held_back,
     shares::{Part, Pool},
 };
-use fleet_types::AgentId;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use fleet_types::{AgentId, FleetName};
 use tonic::{Code, Status};
 
 use super::refused;
 
 /// The open calls of all kinds on this node.
-static ALL: Pool = Pool::new(8_192);
+static ALL: LazyLock<Pool<FleetName>> = LazyLock::new(|| Pool::with_reserve(8_192));
 
 /// A call that counts until this value is dropped.
 pub(super) struct OpenCall {
-    _of_agent: OwnedSemaphorePermit,
-    _of_fleet: Part,
+    _of_agent: Part<AgentId>,
+    _of_fleet: Part<FleetName>,
 }
 
 /// The open calls of one kind in this process.
@@ -32,29 +28,25 @@ pub(super) struct OpenCalls {
     max: usize,
     /// The name of the calls in a refusal.
     kind: &'static str,
-    permits: Mutex<BTreeMap<AgentId, Arc<Semaphore>>>,
+    of_agents: OnceLock<Pool<AgentId>>,
 }
 
 impl OpenCalls {
     /// Allows `max` calls to each agent.
     pub(super) const fn new(max: usize, kind: &'static str) -> Self {
-        Self { max, kind, permits: Mutex::new(BTreeMap::new()) }
+        Self { max, kind, of_agents: OnceLock::new() }
     }
 
     /// Returns the permit for one call, without waiting.
     pub(super) fn permit(&self, id: &AgentId) -> Result<OpenCall, Status> {
-        let _of_fleet: Part = ALL.take(&id.fleet).ok_or_else(|| {
+        let _of_fleet: Part<FleetName> = ALL.take(id.fleet.clone()).ok_or_else(|| {
             held_back::note(&id.fleet, "open calls to agents");
             let why: &str = "belongs to a fleet that has its whole share of the node's open calls; \
                  try again in a minute";
             refused(Code::ResourceExhausted, "LIMIT_REACHED", id, why)
         })?;
-        let mut permits: MutexGuard<'_, BTreeMap<AgentId, Arc<Semaphore>>> =
-            self.permits.lock().expect("no holder panics");
-        permits.retain(|_, it| it.available_permits() < self.max);
-        let of_agent: Arc<Semaphore> =
-            permits.entry(id.clone()).or_insert_with(|| Arc::new(Semaphore::new(self.max))).clone();
-        let _of_agent: OwnedSemaphorePermit = of_agent.try_acquire_owned().map_err(|_| {
+        let of_agents: &Pool<AgentId> = self.of_agents.get_or_init(|| Pool::per_key(self.max));
+        let _of_agent: Part<AgentId> = of_agents.take(id.clone()).ok_or_else(|| {
             let why: String =
                 format!("has {} open {} already; try again in a minute", self.max, self.kind);
             refused(Code::ResourceExhausted, "LIMIT_REACHED", id, &why)
@@ -76,7 +68,7 @@ mod tests {
         drop(calls.permit(&other).unwrap());
         drop(held);
         drop(calls.permit(&busy).unwrap());
-        assert!(!calls.permits.lock().unwrap().contains_key(&other));
+        assert!(calls.of_agents.get().unwrap().is_unused());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, Read, Write},
-    sync::Arc,
+    sync::{Arc, LazyLock},
     time::{Duration, Instant},
 };
 
@@ -19,7 +19,7 @@ use fleet_runtime::{
     held_back,
     shares::{Part, Pool, apart},
 };
-use fleet_types::{AgentId, limits::HOME_IMPORT_BYTES_MAX};
+use fleet_types::{AgentId, FleetName, limits::HOME_IMPORT_BYTES_MAX};
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
@@ -44,10 +44,10 @@ const ARRIVAL_MAX: Duration = Duration::from_secs(30);
 const ARRIVAL_POLL: Duration = Duration::from_millis(50);
 
 /// The exports, imports and restores on this node. Each has a thread.
-static TRANSFERS: Pool = Pool::new(128);
+static TRANSFERS: LazyLock<Pool<FleetName>> = LazyLock::new(|| Pool::with_reserve(128));
 
-fn begin_transfer(agent: &AgentId) -> Result<Part, Status> {
-    TRANSFERS.take(&agent.fleet).ok_or_else(|| {
+fn begin_transfer(agent: &AgentId) -> Result<Part<FleetName>, Status> {
+    TRANSFERS.take(agent.fleet.clone()).ok_or_else(|| {
         held_back::note(&agent.fleet, "transfers of HOMEs");
         let why: String = format!(
             "fleet {} has its whole share of the exports, imports and restores on the node of \
@@ -179,7 +179,7 @@ impl Host {
         request: RestorePointRequest,
     ) -> Result<RestorePointResponse, Status> {
         let agent = agent_of(request.agent)?;
-        let _transfer: Part = begin_transfer(&agent)?;
+        let _transfer: Part<FleetName> = begin_transfer(&agent)?;
         let replacing = self.begin_replacing(&agent).await?;
         let (runtime, cancelled) = (Handle::current(), CancellationToken::new());
         // Ends the transfer if the caller gives up.
@@ -245,9 +245,9 @@ impl Host {
         let (agent, homes) = (agent_of(request.agent)?, self.homes().clone());
         let state = if request.point.is_empty() { "home".to_owned() } else { request.point };
         let (stream, parts) = mpsc::channel(PARTS_WAITING);
-        let transfer: Part = begin_transfer(&agent)?;
+        let transfer: Part<FleetName> = begin_transfer(&agent)?;
         apart(move || {
-            let _transfer: Part = transfer;
+            let _transfer: Part<FleetName> = transfer;
             let export = || -> Result<(), Status> {
                 let open = homes.of(&agent).open(&state).map_err(|error| refused(&error))?;
                 let (uid, skip) = (open.owner(), Skip::default());
@@ -277,7 +277,7 @@ impl Host {
         let missing = || Status::invalid_argument("the first message must name the agent");
         let first = requests.message().await?.ok_or_else(missing)?;
         let agent = agent_of(first.agent)?;
-        let _transfer: Part = begin_transfer(&agent)?;
+        let _transfer: Part<FleetName> = begin_transfer(&agent)?;
         let label = HomeLabel { uid: first.uid, generation: first.generation };
         let runtime = Handle::current();
         let mut archive = Archive::new(first.data, move || {

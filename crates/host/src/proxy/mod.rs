@@ -64,14 +64,14 @@ struct Client {
 pub(crate) struct Proxy {
     node: Arc<NodeState>,
     by_uid: Mutex<BTreeMap<u32, Client>>,
-    slots: Arc<Slots>,
+    slots: Slots,
     pub(crate) tcp_routes: TcpRoutes,
 }
 
 impl Proxy {
     pub(crate) fn new(node: Arc<NodeState>, assignments: &Assignments) -> Self {
         let tcp_routes: TcpRoutes = TcpRoutes::default();
-        let proxy = Self { node, by_uid: Mutex::default(), slots: Arc::default(), tcp_routes };
+        let proxy = Self { node, by_uid: Mutex::default(), slots: Slots::new(), tcp_routes };
         proxy.follow(assignments);
         proxy
     }

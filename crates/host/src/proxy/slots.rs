@@ -1,10 +1,9 @@
 //! Limits the connections and the lookups of names, so that no fleet takes those of another.
 
 use std::{
-    collections::BTreeMap,
     io,
     net::{SocketAddr, ToSocketAddrs},
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
 use fleet_runtime::{
@@ -12,39 +11,41 @@ use fleet_runtime::{
     shares::{Part, Pool, Queue, Turn, apart},
 };
 use fleet_types::{
-    AgentId, Host, HostPort,
+    AgentId, FleetName, Host, HostPort,
     limits::{AGENT_PROXY_CONNECTIONS_MAX, PROXY_CONNECTIONS_MAX},
 };
 
-static CONNECTIONS: Pool = Pool::new(PROXY_CONNECTIONS_MAX);
 /// A lookup blocks a thread for as long as a resolver is silent.
 static LOOKUPS: Queue = Queue::new(128, 8);
 
-/// The number of the open connections of each agent.
-#[derive(Default)]
-pub(super) struct Slots(Mutex<BTreeMap<AgentId, usize>>);
+/// The open connections.
+pub(super) struct Slots {
+    of_fleets: Pool<FleetName>,
+    of_agents: Pool<AgentId>,
+}
 
 /// A connection that counts until this value is dropped.
 pub(crate) struct Slot {
-    all: Arc<Slots>,
-    id: AgentId,
-    _part: Part,
+    fleet: FleetName,
+    _parts: (Part<FleetName>, Part<AgentId>),
 }
 
 impl Slots {
+    pub(super) fn new() -> Self {
+        let of_fleets: Pool<FleetName> = Pool::with_reserve(PROXY_CONNECTIONS_MAX);
+        Self { of_fleets, of_agents: Pool::per_key(AGENT_PROXY_CONNECTIONS_MAX) }
+    }
+
     /// Counts a further connection, or returns the limit in words.
-    pub(super) fn take(self: &Arc<Self>, id: &AgentId) -> Result<Arc<Slot>, String> {
-        let Some(_part) = CONNECTIONS.take(&id.fleet) else {
+    pub(super) fn take(&self, id: &AgentId) -> Result<Arc<Slot>, String> {
+        let Some(of_fleet) = self.of_fleets.take(id.fleet.clone()) else {
             held_back::note(&id.fleet, "connections to allowed hosts");
             return Err(format!("fleet {} has its whole share of the connections", id.fleet));
         };
-        let mut agents = self.0.lock().expect("no holder panics");
-        let open: &mut usize = agents.entry(id.clone()).or_default();
-        if *open >= AGENT_PROXY_CONNECTIONS_MAX {
-            return Err(format!("agent {id} has {open} open connections"));
-        }
-        *open += 1;
-        Ok(Arc::new(Slot { all: self.clone(), id: id.clone(), _part }))
+        let Some(of_agent) = self.of_agents.take(id.clone()) else {
+            return Err(format!("agent {id} has {AGENT_PROXY_CONNECTIONS_MAX} open connections"));
+        };
+        Ok(Arc::new(Slot { fleet: id.fleet.clone(), _parts: (of_fleet, of_agent) }))
     }
 }
 
@@ -56,22 +57,13 @@ impl Slot {
             Host::Ip(ip) => return Ok(vec![SocketAddr::new(*ip, port)]),
             Host::Name(name) => name.clone(),
         };
-        let turn: Turn = LOOKUPS.take(&self.id.fleet).await;
+        let turn: Turn = LOOKUPS.take(&self.fleet).await;
         let look_up = move || {
             // A lookup goes on after the agent has given up, so it keeps counting.
             let _held = (self, turn);
             (name.as_str(), port).to_socket_addrs().map(Vec::from_iter)
         };
         apart(look_up).await?
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        let mut agents = self.all.0.lock().expect("no holder panics");
-        if let Some(open @ 2..) = agents.remove(&self.id) {
-            agents.insert(self.id.clone(), open - 1);
-        }
     }
 }
 
@@ -83,7 +75,7 @@ mod tests {
 
     #[test]
     fn a_greedy_fleet_leaves_connections_for_another() {
-        let slots = Arc::new(Slots::default());
+        let slots = Slots::new();
         let fill = |fleet: &str, number: u32| {
             let id = parse_agent(fleet, &format!("a{number}")).unwrap();
             Vec::from_iter(std::iter::from_fn(|| slots.take(&id).ok()))
@@ -93,6 +85,6 @@ mod tests {
         assert!(!fill("other", 0).is_empty());
         assert_eq!(held_back::lately()["greedy"], "connections to allowed hosts");
         drop(held);
-        assert!(slots.0.lock().unwrap().is_empty());
+        assert!(slots.of_fleets.is_unused() && slots.of_agents.is_unused());
     }
 }

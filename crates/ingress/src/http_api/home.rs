@@ -14,8 +14,6 @@ use super::{Answer, HttpApi, json_response, refusal::Refusal, senders::Place};
 use crate::backend::KeyHolder;
 
 pub(super) const PREFIX: &str = "/home/";
-/// Most waiting calls of one agent.
-const OF_AGENT_MAX: usize = 128;
 /// Longest key by which a gateway names a guest who has opted out.
 const KEY_BYTES_MAX: usize = 64;
 /// Pause before each report of a bot, because a report writes to the log.
@@ -41,8 +39,9 @@ impl HttpApi {
 
     /// Answers once the log has a guest's decision. A bot makes one report at a time.
     async fn report(&self, bot: &AgentId, kind: Kind, guest: &str, is_lifted: bool) -> Answer {
+        let sender: String = format!("the reporting bot {bot}");
         let _place: Place =
-            self.place(format!("the reporting bot {bot}"), Some(bot.fleet.as_str()), 1)?;
+            self.place(&self.open.of_reporters, sender, Some(bot.fleet.as_str()))?;
         tokio::time::sleep(REPORT_PAUSE).await;
         let recorded = self.backend.record_protection(bot, kind, guest, is_lifted).await;
         recorded.map_err(|status| Refusal::unavailable(status.message()))?;
@@ -51,13 +50,10 @@ impl HttpApi {
 
     /// Answers once a keeper has the agent's files. No voter is involved.
     async fn sync_home(&self, holder: KeyHolder) -> Answer {
+        let sender: String = format!("the HOME of agent {}", holder.id);
         // The refusal is no 4xx, because gateways go on after such a status.
         let _place: Place = self
-            .place(
-                format!("the HOME of agent {}", holder.id),
-                Some(holder.id.fleet.as_str()),
-                OF_AGENT_MAX,
-            )
+            .place(&self.open.of_homes, sender, Some(holder.id.fleet.as_str()))
             .map_err(|refusal| Refusal::unavailable(&refusal.why))?;
         let lost =
             || Refusal::unavailable("the node lost its lease or its disk: acknowledge nothing");

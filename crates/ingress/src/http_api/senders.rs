@@ -1,11 +1,7 @@
 //! Finds out who sends a request, and gives the request a client with the sender's rights.
 
 use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -14,6 +10,7 @@ use fleet_mcp::Audience;
 use fleet_proto::v1::{
     GetCallerRequest, GetCallerResponse, Member, grant_service_client::GrantServiceClient,
 };
+use fleet_runtime::shares::{Part, Pool};
 use fleet_types::AgentId;
 use http::{StatusCode, header::AUTHORIZATION, request::Parts};
 use tokio::sync::Mutex as AsyncMutex;
@@ -26,6 +23,8 @@ use crate::backend::{Backend, KeyHolder};
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Most open requests of one agent.
 const OF_AGENT_MAX: usize = 32;
+/// Most calls of one agent that wait for the copy of its HOME.
+const OF_HOME_MAX: usize = 128;
 /// Most open requests of one grant.
 const OF_GRANT_MAX: usize = 512;
 /// Most open requests of one listener. Each takes one of the 1,024 streams of the connection to a
@@ -40,24 +39,30 @@ const OF_SENDER_BYTES_MAX: usize = 64 << 20;
 /// Most bytes of the large requests of one listener.
 const OPEN_BYTES_MAX: usize = 128 << 20;
 
-/// The open requests of one sender.
-#[derive(Default)]
-struct Load {
-    /// Id of the sender's fleet; none for a grant of the whole cluster.
-    fleet: Option<String>,
-    requests: usize,
-    bytes: usize,
+/// The open requests of one listener, by the names of their senders and of their fleets.
+pub(super) struct Open {
+    of_agents: Pool<String>,
+    of_grants: Pool<String>,
+    pub(super) of_homes: Pool<String>,
+    /// A bot makes one report at a time.
+    pub(super) of_reporters: Pool<String>,
+    of_fleets: Pool<String>,
+    bytes_of_senders: Pool<String>,
+    bytes_of_fleets: Pool<String>,
 }
 
-/// The open requests, by the name of their sender.
-type Open = Arc<Mutex<BTreeMap<String, Load>>>;
-
-/// Returns the loads of the senders of a fleet.
-fn of_fleet<'a>(
-    open: &'a BTreeMap<String, Load>,
-    fleet: Option<&'a str>,
-) -> impl Iterator<Item = &'a Load> {
-    open.values().filter(move |it| fleet.is_some() && it.fleet.as_deref() == fleet)
+impl Open {
+    fn new() -> Self {
+        Self {
+            of_agents: Pool::per_key(OF_AGENT_MAX),
+            of_grants: Pool::per_key(OF_GRANT_MAX),
+            of_homes: Pool::per_key(OF_HOME_MAX),
+            of_reporters: Pool::per_key(1),
+            of_fleets: Pool::new(OPEN_MAX, OF_FLEET_MAX),
+            bytes_of_senders: Pool::per_key(OF_SENDER_BYTES_MAX),
+            bytes_of_fleets: Pool::new(OPEN_BYTES_MAX, OF_FLEET_BYTES_MAX),
+        }
+    }
 }
 
 /// The routes of one listener.
@@ -66,7 +71,7 @@ pub struct HttpApi {
     pub(super) identity: Identity,
     /// The connections, and the voters for which they were opened.
     relay: Mutex<Option<(Vec<Member>, Relay)>>,
-    open: Open,
+    pub(super) open: Open,
     pub(super) repeats: Repeats,
     pub(super) continued: Continued,
     /// Held while a large request is parsed, because its values can take 100 times its size.
@@ -83,41 +88,27 @@ pub(super) struct Admitted {
 
 /// A request that counts towards the limits until this value is dropped.
 pub(super) struct Place {
-    open: Open,
-    sender: String,
-    bytes: AtomicUsize,
+    _requests: [Part<String>; 2],
+    /// The bytes in the shares of the sender and of its fleet.
+    bytes: Mutex<[Part<String>; 2]>,
 }
 
 impl Place {
     /// Counts further bytes that the request holds in memory.
     pub(super) fn reserve(&self, bytes: usize) -> Result<(), Refusal> {
-        let open: &mut BTreeMap<String, Load> = &mut self.open.lock().expect("no holder panics");
-        let all: usize = open.values().map(|it| it.bytes).sum();
-        let fleet: usize =
-            of_fleet(open, open[&self.sender].fleet.as_deref()).map(|it| it.bytes).sum();
-        let own: &mut Load = open.get_mut(&self.sender).expect("this request is open");
-        if own.bytes + bytes > OF_SENDER_BYTES_MAX
-            || fleet + bytes > OF_FLEET_BYTES_MAX
-            || all + bytes > OPEN_BYTES_MAX
-        {
-            let why: &str = "this node has too many large requests open: try again";
-            return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "OVERLOADED", why));
+        let mut parts = self.bytes.lock().expect("no holder panics");
+        let [of_sender, of_fleet] = &mut *parts;
+        let before: usize = of_sender.amount();
+        if of_sender.resize(before + bytes) && of_fleet.resize(before + bytes) {
+            return Ok(());
         }
-        own.bytes += bytes;
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        Ok(())
+        of_sender.resize(before);
+        Err(overloaded("this node has too many large requests open: try again".into()))
     }
 }
 
-impl Drop for Place {
-    fn drop(&mut self) {
-        let mut open = self.open.lock().expect("no holder panics");
-        open.entry(self.sender.clone()).and_modify(|own| {
-            own.requests -= 1;
-            own.bytes -= self.bytes.load(Ordering::Relaxed);
-        });
-        open.retain(|_, own| own.requests > 0);
-    }
+fn overloaded(why: String) -> Refusal {
+    Refusal::new(StatusCode::TOO_MANY_REQUESTS, "OVERLOADED", why)
 }
 
 fn bearer(head: &Parts) -> Option<&str> {
@@ -136,7 +127,7 @@ impl HttpApi {
             backend,
             identity,
             relay: Mutex::default(),
-            open: Open::default(),
+            open: Open::new(),
             repeats: Repeats::default(),
             continued: Continued::default(),
             parsing: Arc::default(),
@@ -154,27 +145,36 @@ impl HttpApi {
         client.ok_or_else(|| Refusal::unavailable("this node knows no voter; try again"))
     }
 
+    /// Admits a request of one of `senders`. A grant of the whole cluster has no `fleet`.
     pub(super) fn place(
         &self,
+        senders: &Pool<String>,
         sender: String,
         fleet: Option<&str>,
-        own_max: usize,
     ) -> Result<Place, Refusal> {
-        let mut open = self.open.lock().expect("no holder panics");
-        let why = if open.get(&sender).is_some_and(|own| own.requests >= own_max) {
-            format!("{sender} has {own_max} requests open at this node: wait for one of them")
-        } else if of_fleet(&open, fleet).map(|it| it.requests).sum::<usize>() >= OF_FLEET_MAX {
-            format!(
-                "the fleet of {sender} has {OF_FLEET_MAX} requests open at this node: try again"
-            )
-        } else if open.values().map(|it| it.requests).sum::<usize>() >= OPEN_MAX {
-            format!("this node has {OPEN_MAX} requests open: try again")
-        } else {
-            let new = || Load { fleet: fleet.map(str::to_owned), ..Load::default() };
-            open.entry(sender.clone()).or_insert_with(new).requests += 1;
-            return Ok(Place { open: self.open.clone(), sender, bytes: AtomicUsize::new(0) });
-        };
-        Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "OVERLOADED", why))
+        let fleet: Option<String> = fleet.map(str::to_owned);
+        let of_sender: Part<String> = senders.take(sender.clone()).ok_or_else(|| {
+            let most: usize = senders.share();
+            overloaded(format!(
+                "{sender} has {most} requests open at this node: wait for one of them"
+            ))
+        })?;
+        let mut of_fleet: Part<String> = self.open.of_fleets.empty_part(fleet.clone());
+        if !of_fleet.resize(1) {
+            let why: String = if fleet.is_some() && of_fleet.amount_of_key() >= OF_FLEET_MAX {
+                format!(
+                    "the fleet of {sender} has {OF_FLEET_MAX} requests open at this node: try again"
+                )
+            } else {
+                format!("this node has {OPEN_MAX} requests open: try again")
+            };
+            return Err(overloaded(why));
+        }
+        let bytes: [Part<String>; 2] = [
+            self.open.bytes_of_senders.empty_part(sender),
+            self.open.bytes_of_fleets.empty_part(fleet),
+        ];
+        Ok(Place { _requests: [of_sender, of_fleet], bytes: Mutex::new(bytes) })
     }
 
     /// Returns the agent whose key a request shows.
@@ -187,8 +187,8 @@ impl HttpApi {
     }
 
     pub(super) fn admit_agent(&self, id: &AgentId) -> Result<Admitted, Refusal> {
-        let place =
-            self.place(format!("agent {id}"), Some(id.fleet.as_str()), OF_AGENT_MAX)?.into();
+        let sender: String = format!("agent {id}");
+        let place = self.place(&self.open.of_agents, sender, Some(id.fleet.as_str()))?.into();
         Ok(Admitted { client: self.client(Sender::Agent(id))?, audience: Audience::Agent, place })
     }
 
@@ -219,7 +219,8 @@ impl HttpApi {
             }
         })?;
         let fleet = caller.grant.as_ref().and_then(|it| it.fleet_ids.first()).map(String::as_str);
-        let place = self.place(format!("the grant {}", token.name), fleet, OF_GRANT_MAX)?.into();
+        let place =
+            self.place(&self.open.of_grants, format!("the grant {}", token.name), fleet)?.into();
         let ids = head.headers.get_all(IF_ID_HEADER).iter().map(|it| it.as_bytes().try_into());
         let ids: Vec<AsciiMetadataValue> = ids
             .collect::<Result<_, _>>()

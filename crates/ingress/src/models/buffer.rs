@@ -1,11 +1,8 @@
 //! Reads the bodies of requests into memory, within limits for each fleet and for the node.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::time::Duration;
 
+use fleet_runtime::shares::{Queue, Turn};
 use fleet_types::{
     FleetName,
     limits::{FLEET_MODEL_BUFFER_BYTES_MAX, MODEL_BUFFER_BYTES_MAX, MODEL_REQUEST_BYTES_MAX},
@@ -13,10 +10,7 @@ use fleet_types::{
 use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Bytes, Incoming};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
-};
+use tokio::time::timeout;
 
 use super::answer::Refusal;
 
@@ -32,24 +26,17 @@ const SMALL_BYTES_MAX: u32 = 1 << 20;
 /// Factor by which the spare memory is smaller than the main memory.
 const SPARE_DIVISOR: usize = 8;
 
-/// The free memory for requests.
+/// The free memory for requests. A turn of a queue stands for one byte.
 pub(super) struct Buffers {
-    main: Pool,
+    main: Queue,
     /// Memory for small requests only, so that chats do not queue behind large or stalled uploads.
-    spare: Pool,
-}
-
-/// Memory with limits for the node and for each fleet. A permit stands for one byte.
-struct Pool {
-    fleet_bytes: usize,
-    node: Arc<Semaphore>,
-    fleets: Mutex<BTreeMap<FleetName, Arc<Semaphore>>>,
+    spare: Queue,
 }
 
 /// A body, which returns its permits when the last reference to its bytes is dropped.
 struct Buffer {
     bytes: Vec<u8>,
-    permits: Vec<OwnedSemaphorePermit>,
+    permits: Turn,
 }
 
 impl AsRef<[u8]> for Buffer {
@@ -83,40 +70,18 @@ async fn collect(body: &mut Incoming) -> Result<Vec<u8>, Refusal> {
     Ok(bytes)
 }
 
-impl Pool {
-    fn new(divisor: usize) -> Self {
-        Self {
-            fleet_bytes: FLEET_MODEL_BUFFER_BYTES_MAX / divisor,
-            node: Arc::new(Semaphore::new(MODEL_BUFFER_BYTES_MAX / divisor)),
-            fleets: Mutex::default(),
-        }
-    }
-
-    fn of_fleet(&self, fleet: &FleetName) -> Arc<Semaphore> {
-        let mut fleets: MutexGuard<'_, BTreeMap<FleetName, Arc<Semaphore>>> =
-            self.fleets.lock().expect("no holder panics");
-        fleets.retain(|_, it| Arc::strong_count(it) > 1);
-        let new = || Arc::new(Semaphore::new(self.fleet_bytes));
-        fleets.entry(fleet.clone()).or_insert_with(new).clone()
-    }
-
-    async fn reserve(&self, fleet: &FleetName, bytes: u32) -> Option<Vec<OwnedSemaphorePermit>> {
-        let own: OwnedSemaphorePermit =
-            self.of_fleet(fleet).acquire_many_owned(bytes).await.ok()?;
-        Some(vec![own, self.node.clone().acquire_many_owned(bytes).await.ok()?])
-    }
-}
-
 impl Buffers {
     pub(super) fn new() -> Self {
-        Self { main: Pool::new(1), spare: Pool::new(SPARE_DIVISOR) }
+        let (bound, share) = (MODEL_BUFFER_BYTES_MAX, FLEET_MODEL_BUFFER_BYTES_MAX);
+        let spare: Queue = Queue::new(bound / SPARE_DIVISOR, share / SPARE_DIVISOR);
+        Self { main: Queue::new(bound, share), spare }
     }
 
-    async fn reserve(&self, fleet: &FleetName, bytes: u32) -> Option<Vec<OwnedSemaphorePermit>> {
+    async fn reserve(&self, fleet: &FleetName, bytes: u32) -> Turn {
         tokio::select! {
             biased;
-            permits = self.main.reserve(fleet, bytes) => permits,
-            permits = self.spare.reserve(fleet, bytes), if bytes <= SMALL_BYTES_MAX => permits,
+            permits = self.main.take_many(fleet, bytes) => permits,
+            permits = self.spare.take_many(fleet, bytes), if bytes <= SMALL_BYTES_MAX => permits,
         }
     }
 
@@ -132,7 +97,7 @@ impl Buffers {
         if size as usize > MODEL_REQUEST_BYTES_MAX {
             return Err(too_large());
         }
-        let Ok(Some(permits)) = timeout(WAITING_MAX, self.reserve(fleet, size)).await else {
+        let Ok(permits) = timeout(WAITING_MAX, self.reserve(fleet, size)).await else {
             let why: &str = "this node is overloaded with large requests: try again";
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "route_unavailable", why));
         };

@@ -2,7 +2,7 @@
 
 use std::{
     future::Future,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -10,16 +10,13 @@ use std::{
 use anyhow::{Context, Result};
 use fleet_client::{
     Identity, STREAMS_MAX,
+    addresses::machine,
     network::{self, Incoming, Socket},
 };
 use fleet_control::{
     auth::{gate::Gate, leader_link::LeaderLink},
     lease::{service as lease_service, table::Leases},
-    network::{
-        connection_limits::{LimitedConnection, SlotLimits, Slots},
-        forwarding::Forwarder,
-        methods::takes_secret,
-    },
+    network::{connection_limits::LimitedConnection, forwarding::Forwarder, methods::takes_secret},
     registration::{self, VoterContext},
 };
 use fleet_ingress::{
@@ -39,6 +36,7 @@ use fleet_proto::{
     raft::raft_service_server::RaftServiceServer,
 };
 use fleet_raft::{Node, Threads};
+use fleet_runtime::shares::Pool;
 use fleet_types::{HostPort, limits};
 use futures::FutureExt;
 use tokio::{net::TcpListener, runtime::Handle};
@@ -56,9 +54,8 @@ use crate::{
 
 /// Most connections of clients that need no certificate, agents among them. Each connection takes
 /// about 50 KB.
-const CLIENTS_MAX: SlotLimits = SlotLimits { total: 4_096, per_machine: 1_024 };
-/// The connections of the cluster's own nodes are not limited.
-const NODES_MAX: SlotLimits = SlotLimits { total: usize::MAX, per_machine: usize::MAX };
+const CLIENTS_MAX: usize = 4_096;
+const CLIENTS_PER_MACHINE_MAX: usize = 1_024;
 /// Most streams that a client may cancel before this node has accepted them. One more closes the
 /// connection, because an attacker could keep the node busy that way.
 const CLIENT_RESETS_MAX: usize = 20;
@@ -114,12 +111,14 @@ async fn serve(
     routes: Routes,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<()> {
-    let (limits, resets_max, stream_bytes) = if clients_optional {
-        (CLIENTS_MAX, CLIENT_RESETS_MAX, STREAM_OF_CLIENTS_BYTES)
+    let (slots, resets_max, stream_bytes) = if clients_optional {
+        let slots: Pool<IpAddr> = Pool::new(CLIENTS_MAX, CLIENTS_PER_MACHINE_MAX);
+        (slots, CLIENT_RESETS_MAX, STREAM_OF_CLIENTS_BYTES)
     } else {
-        (NODES_MAX, NODE_RESETS_MAX, STREAM_OF_NODES_BYTES)
+        // The connections of the cluster's own nodes are not limited.
+        (Pool::per_key(usize::MAX), NODE_RESETS_MAX, STREAM_OF_NODES_BYTES)
     };
-    let (slots, mut logged) = (Slots::default(), None::<Instant>);
+    let mut logged: Option<Instant> = None;
     let incoming = listener.filter_map(move |accepted| {
         let (stream, ends) = match accepted {
             Ok(accepted) => accepted,
@@ -127,7 +126,7 @@ async fn serve(
         };
         // A connection that is closed by now has no peer address.
         let from = ends.remote_addr()?.ip();
-        let slot = slots.take(from, limits);
+        let slot = slots.take(machine(from));
         if slot.is_none() && logged.is_none_or(|at| at.elapsed() > LOG_PAUSE) {
             logged = Some(Instant::now());
             tracing::warn!(%from, "refused a client, because too many clients are connected");

@@ -10,7 +10,6 @@ use std::{
 };
 
 use fleet_control::leader::Observed;
-use fleet_control::places::{Place, Places};
 use fleet_core::{Agent, Evidence};
 use fleet_proto::{
     convert::api::timestamp,
@@ -18,7 +17,10 @@ use fleet_proto::{
     resource,
     v1::{AgentLoad, AgentSummary, ClusterStatus, Problem, agent::State, problem::Severity},
 };
-use fleet_runtime::clock;
+use fleet_runtime::{
+    clock,
+    shares::{Part, Pool},
+};
 use fleet_types::{AgentId, FleetName, NodeId, Timestamp, limits::WATCHERS_MAX};
 use prometheus::{HistogramOpts, HistogramVec};
 use tokio::sync::{Notify, watch};
@@ -181,7 +183,7 @@ pub(super) struct Round {
 pub struct Board {
     picture: Mutex<Picture>,
     surveys: watch::Sender<()>,
-    readers: Places,
+    readers: Pool<FleetName>,
     survey_wanted: Notify,
     /// The agents that do not serve.
     pub(in crate::status) absences: Arc<Absences>,
@@ -204,7 +206,7 @@ impl Default for Board {
         Self {
             picture: Mutex::default(),
             surveys: watch::Sender::new(()),
-            readers: Places::new(WATCHERS_MAX),
+            readers: Pool::for_customers(WATCHERS_MAX),
             survey_wanted: Notify::new(),
             absences: Arc::default(),
             returns: Arc::default(),
@@ -254,8 +256,11 @@ impl Board {
     }
 
     /// Admits a reader, and returns word of each survey; none if too many readers watch.
-    pub(super) fn admit(&self, fleet: Option<&FleetName>) -> Option<(Place, watch::Receiver<()>)> {
-        let permit = self.readers.take(fleet)?;
+    pub(super) fn admit(
+        &self,
+        fleet: Option<&FleetName>,
+    ) -> Option<(Part<FleetName>, watch::Receiver<()>)> {
+        let permit = self.readers.take(fleet.cloned())?;
         self.survey_wanted.notify_one();
         Some((permit, self.surveys.subscribe()))
     }

@@ -5,15 +5,15 @@
 
 use std::{ops::Bound, sync::Arc, time::Duration};
 
-use fleet_control::{auth::caller::Caller, places::Place, proposer::not_leader};
+use fleet_control::{auth::caller::Caller, proposer::not_leader};
 use fleet_proto::{
     convert::api::timestamp,
     error::{invalid_field, status},
     resource,
     v1::{ClusterStatus, WatchRequest, WatchResponse, watch_service_server::WatchService},
 };
-use fleet_runtime::clock;
-use fleet_types::{AgentId, limits::WATCHERS_MAX, share};
+use fleet_runtime::{clock, shares::Part};
+use fleet_types::{AgentId, FleetName, limits::WATCHERS_MAX, share};
 use futures::{
     StreamExt,
     stream::{self, BoxStream},
@@ -57,7 +57,7 @@ struct Reader {
     unfinished: Option<(Round, AgentId)>,
     /// The last status that was sent, and the time at which it was last compared.
     status: Option<(Arc<ClusterStatus>, Instant)>,
-    _admitted: Place,
+    _admitted: Part<FleetName>,
 }
 
 fn parse_token(token: &str) -> Result<(Position, Option<u64>), Status> {

@@ -32,12 +32,10 @@ use fleet_proto::{
     },
     v1::{ModelTrial, model_trial::State as Verdict},
 };
+use fleet_runtime::shares::Places;
 use fleet_types::{AgentId, FleetName, NodeId, RouteName, SecretName};
 use futures::{FutureExt, future::BoxFuture};
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use crate::{
@@ -142,12 +140,18 @@ impl Record {
 }
 
 /// The latest trials of all bots.
-#[derive(Default)]
 pub struct Results {
     records: Mutex<BTreeMap<AgentId, Record>>,
-    slots: Mutex<BTreeMap<FleetName, Arc<Semaphore>>>,
+    slots: Places<FleetName>,
     /// The questions that the bots of each node are answering, by `fleet/agent`.
     steps: Mutex<BTreeMap<NodeId, BTreeMap<String, String>>>,
+}
+
+impl Default for Results {
+    fn default() -> Self {
+        let slots: Places<FleetName> = Places::new(CALLS_PER_FLEET_MAX);
+        Self { records: Mutex::default(), slots, steps: Mutex::default() }
+    }
 }
 
 impl Results {
@@ -181,13 +185,6 @@ impl Results {
     /// Replaces the questions that the bots of a node are answering.
     pub(in crate::leader) fn note_steps(&self, node: NodeId, steps: BTreeMap<String, String>) {
         self.steps.lock().expect("no holder panics").insert(node, steps);
-    }
-
-    fn slots_of(&self, fleet: &FleetName) -> Arc<Semaphore> {
-        let mut slots = self.slots.lock().expect("no holder panics");
-        slots.retain(|_, it| Arc::strong_count(it) > 1);
-        let new = || Arc::new(Semaphore::new(CALLS_PER_FLEET_MAX));
-        slots.entry(fleet.clone()).or_insert_with(new).clone()
     }
 }
 
@@ -317,7 +314,7 @@ impl Trials<'_> {
         let gateway = GatewayTrial { uid: agent.uid, definition, apology };
         let call =
             self.call(state, fleet, &route, placement.node, Some(agent), Tried::Gateway(gateway));
-        let slots = self.meters.trials.slots_of(&fleet.name);
+        let slots = self.meters.trials.slots.of(fleet.name.clone());
         fleet_runtime::spawn(async move {
             let _slot = slots.acquire().await;
             let trial = call.await;
@@ -370,7 +367,7 @@ impl Trials<'_> {
             return;
         }
         let call = self.call(state, fleet, &name, placement.node, Some(agent), Tried::Model);
-        let slots = self.meters.trials.slots_of(&fleet.name);
+        let slots = self.meters.trials.slots.of(fleet.name.clone());
         let is_local = matches!(route.provider, Provider::Agent(_));
         fleet_runtime::spawn(async move {
             let slot = slots.acquire().await;
