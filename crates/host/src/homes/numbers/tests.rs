@@ -129,6 +129,21 @@ async fn acknowledgements_that_the_log_has_not_heard_of_outlast_the_daemon() {
 }
 
 #[tokio::test]
+async fn an_unreadable_note_of_missing_copies_counts_for_each_home() {
+    let is_noted = |disk: &TempDir| boot(disk, 7).demands.is_untold(&(agent(), 1));
+    let disk = disk_with(&HOME);
+    let note = disk.path().join("untold-answers");
+    assert!(!is_noted(&disk), "a node that has never written the note");
+    for damaged in [&b"f/b 3\nf/\n"[..], b"\xff\xff", b"\0\0\0"] {
+        fs::write(&note, damaged).unwrap();
+        assert!(is_noted(&disk), "{damaged:?}");
+    }
+    fs::remove_file(&note).unwrap();
+    fs::create_dir(&note).unwrap();
+    assert!(is_noted(&disk), "a read that fails");
+}
+
+#[tokio::test]
 async fn no_agent_starts_with_a_state_that_lacks_the_chosen_one() {
     let starts = async |labels: &[(&str, &str)], chosen: StateNumber| {
         let disk = disk_with(labels);
