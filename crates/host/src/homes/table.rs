@@ -148,7 +148,7 @@ impl NodeHomes {
         (boot_id, node.0).hash(&mut boot);
         let store: Homes = Homes::new(root).in_cluster(&identity.cluster);
         let peers: Arc<Peers> = Arc::new(Peers::new(identity.clone()));
-        let (untold, untold_runs) = UntoldFile::open(data_dir.join("untold-answers"));
+        let (untold, untold_runs) = UntoldFile::open(data_dir.join("untold-answers"), &store);
         let homes = Self {
             untold,
             syncs: Arc::default(),

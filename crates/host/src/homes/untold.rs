@@ -6,6 +6,8 @@
 use std::{collections::BTreeSet, fs, io, path::PathBuf, sync::Arc};
 
 use fleet_client::private_file;
+use fleet_home::Homes;
+use fleet_types::AgentId;
 use tokio::sync::Mutex;
 
 use crate::homes::{demands::Run, table::NodeHomes};
@@ -13,7 +15,7 @@ use crate::homes::{demands::Run, table::NodeHomes};
 /// A file with one line for each such agent: its name and its generation.
 pub(super) struct UntoldFile {
     path: PathBuf,
-    /// The content on disk; none after a failed write, which may have replaced the file.
+    /// The content on disk; none if it is unreadable, and after a failed write.
     stored: Mutex<Option<BTreeSet<Run>>>,
 }
 
@@ -24,10 +26,22 @@ fn parse(line: &str) -> Option<Run> {
 
 impl UntoldFile {
     /// Returns the file with its content. This blocks.
-    pub(super) fn open(path: PathBuf) -> (Self, BTreeSet<Run>) {
-        let text: String = fs::read_to_string(&path).unwrap_or_default();
-        let runs: BTreeSet<Run> = text.lines().filter_map(parse).collect();
-        (Self { path, stored: Mutex::new(Some(runs.clone())) }, runs)
+    ///
+    /// An unreadable file may have named any of the `homes`, so it counts as naming them all.
+    pub(super) fn open(path: PathBuf, homes: &Homes) -> (Self, BTreeSet<Run>) {
+        let stored: Option<BTreeSet<Run>> = match fs::read_to_string(&path) {
+            Ok(text) => text.lines().map(parse).collect(),
+            Err(error) => (error.kind() == io::ErrorKind::NotFound).then(BTreeSet::new),
+        };
+        let runs: BTreeSet<Run> = stored.clone().unwrap_or_else(|| {
+            tracing::warn!(?path, "the note is unreadable, so each copy must be confirmed again");
+            let last_run = |agent: AgentId| {
+                let generation: u64 = homes.of(&agent).home_label()?.generation;
+                Some((agent, generation))
+            };
+            homes.all().into_iter().filter_map(last_run).collect()
+        });
+        (Self { path, stored: Mutex::new(stored) }, runs)
     }
 
     fn write(&self, runs: &BTreeSet<Run>) -> io::Result<()> {
