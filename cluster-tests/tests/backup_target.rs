@@ -210,13 +210,26 @@ fn a_stored_target_on_the_own_disk_is_a_problem_until_it_is_allowed() {
     // This leaves the target as release 0.7.0 could set it: on the own disk, without the option.
     fs::remove_file(&folder).unwrap();
     assert!(Command::new("cp").arg("-a").args([&mounted, &folder]).status().unwrap().success());
-    cluster.ok(&["backup", "now"]);
+    assert_fails(&cluster.cli(&["backup", "now"]), OWN_DISK);
     let said: String = status();
     assert!(said.contains("BACKUP_FAILING") && said.contains(OWN_DISK), "{said}");
     assert_eq!(ids(&cluster).len(), 2, "the backups must stay, and go on");
 
     cluster.ok(&["backup", "to", location, OWN_DISK]);
     assert!(!status().contains("BACKUP_FAILING"), "{}", status());
+    cluster.ok(&["backup", "now"]);
+}
+
+#[test]
+fn a_start_removes_the_recovery_code_of_an_interrupted_backup() {
+    let mut cluster = Cluster::hosts(1).form(1, CALM);
+    cluster.end(1, "KILL");
+    let work = cluster.folder(1, "data").join("backup/cluster");
+    fs::create_dir_all(&work).unwrap();
+    fs::write(work.join("recovery-code"), "the code\n").unwrap();
+    cluster.start(1);
+    cluster.wait_active(1);
+    assert!(!work.exists());
 }
 
 #[test]
