@@ -33,6 +33,8 @@ const DIRECTORY: &str = "cluster";
 const STATE_FILE: &str = "state.backup";
 const CATALOG_FILE: &str = "homes.json";
 const CODE_FILE: &str = "recovery-code";
+/// Name of the leader's directory for the work on backups, below its data directory.
+pub(crate) const SCRATCH: &str = "backup";
 /// Length of the id of a backup, in hexadecimal digits. Restic shows ids of this length.
 const ID_CHARS: usize = 8;
 /// The fault of a folder on a voter's own disk, with the ways out.
@@ -295,6 +297,15 @@ pub(crate) fn complete(
         .and_then(|()| restic.store(&directory, "fleet-cluster", &backup.tags(), true));
     remove_directory(scratch)?;
     stored
+}
+
+/// Removes the files that an interrupted backup has left below a node's data directory. They
+/// include the recovery code, which must not outlast the node's role as a voter.
+///
+/// # Errors
+/// When a file cannot be deleted.
+pub fn remove_interrupted(data_dir: &Path) -> io::Result<()> {
+    remove_directory(&data_dir.join(SCRATCH).join(DIRECTORY))
 }
 
 /// Returns the state of a backup, the code that opens its keys, and its catalog. The state and

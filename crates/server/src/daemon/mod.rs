@@ -44,6 +44,7 @@ use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 use anyhow::{Context, Result, bail};
 use fleet_client::{Identity, OwnNode};
 use fleet_control::{
+    backup::repository::remove_interrupted,
     data_dir::{DataDir, NodeFile, lock},
     lease::table::Leases,
     network::reachability,
@@ -148,6 +149,7 @@ async fn start_and_run(config: Config, version: &'static str) -> Result<Ended> {
     // Lock the guards' directory, too. A daemon with other data would treat all agents of these
     // guards as orphans.
     let _locks = [lock(&config.data_dir)?, lock(&config.guard_dir)?];
+    remove_interrupted(data.path()).context("removing the files of an interrupted backup")?;
     assemble(config, version, data, me, watchdog)?.run().await
 }
 

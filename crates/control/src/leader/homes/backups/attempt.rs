@@ -190,7 +190,7 @@ impl Attempt<'_> {
             let subject =
                 Subject { cluster, ca_pem, secrets: &secrets, rules: raft.rules(), taken };
             let content = Content { subject, state, catalog: &catalog };
-            repository::complete(restic, &backup, content, &data_dir.join("backup"))
+            repository::complete(restic, &backup, content, &data_dir.join(repository::SCRATCH))
         })
         .await
     }
@@ -357,7 +357,7 @@ pub(super) async fn run(
     let mut upkeep: Upkeep = Upkeep::new(
         leader.identity.cluster.clone(),
         backups.clone(),
-        leader.data_dir.join("backup"),
+        leader.data_dir.join(repository::SCRATCH),
     );
     // An interrupted attempt must leave no inventory, because it may have deleted backups.
     let previous: Inventory = mem::take(inventory);
