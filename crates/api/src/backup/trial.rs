@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use fleet_control::{
-    backup::repository::{ON_OWN_DISK, Restic, ResticError, open_or_create},
+    backup::repository::{Restic, ResticError, open_or_create},
     leader::homes::backups::{NODES_AT_ONCE, UpNode},
 };
 use fleet_core::{Role, State};
 use fleet_proto::{
     error::target_failed,
     host::{CheckRepositoryRequest, CheckRepositoryResponse, Repository},
+    problems::ON_OWN_DISK,
 };
 use fleet_restic::in_background;
 use futures::{StreamExt, stream};

@@ -37,10 +37,6 @@ const CODE_FILE: &str = "recovery-code";
 pub(crate) const SCRATCH: &str = "backup";
 /// Length of the id of a backup, in hexadecimal digits. Restic shows ids of this length.
 const ID_CHARS: usize = 8;
-/// The fault of a folder on a voter's own disk, with the ways out.
-pub const ON_OWN_DISK: &str = "the folder lies on the node's own disk, so the backups would be \
-    lost together with the node: mount the folder, choose another location, or accept that with \
-    --allow-own-disk (`allow_own_disk`)";
 
 /// Returns the id of a backup for people.
 pub fn short_id(snapshot: &str) -> String {

@@ -109,6 +109,11 @@ pub const LOSS: &str = "may have lost messages";
 /// The `problem` of a copy that differs from its digest.
 pub const DAMAGED_COPY: &str = "the copy is damaged";
 
+/// The `problem` of a backup to a folder on a voter's own disk, with the ways out.
+pub const ON_OWN_DISK: &str = "the folder lies on the node's own disk, so the backups would be \
+    lost together with the node: mount the folder, choose another location, or accept that with \
+    --allow-own-disk (`allow_own_disk`)";
+
 /// Returns the key for [`fold`], with which a loss never shares an entry with a mere risk.
 pub fn folding_key(problem: &Problem) -> (&str, &str) {
     if problem.message.contains(LOSS) { (LOSS, &problem.subject) } else { key(problem) }

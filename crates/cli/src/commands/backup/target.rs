@@ -5,10 +5,13 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use clap::Parser;
 use fleet_client::Client;
-use fleet_proto::v1::{
-    BackupRetention, BackupRun, BackupStatus, BackupTarget, ClearBackupTargetRequest,
-    GetBackupStatusRequest, GetBackupStatusResponse, SetBackupTargetRequest, StartBackupRequest,
-    backup_service_client::BackupServiceClient,
+use fleet_proto::{
+    problems::ON_OWN_DISK,
+    v1::{
+        BackupRetention, BackupRun, BackupStatus, BackupTarget, ClearBackupTargetRequest,
+        GetBackupStatusRequest, GetBackupStatusResponse, SetBackupTargetRequest,
+        StartBackupRequest, backup_service_client::BackupServiceClient,
+    },
 };
 use serde_json::json;
 
@@ -181,6 +184,10 @@ pub async fn now(client: &Client, read_all: bool, wait: Wait) -> Result<()> {
     let ticket = call!(client, BackupServiceClient::start_backup, request).await?.ticket;
     let Some(status) = attempt(client, ticket, wait).await? else { return Ok(()) };
     report(&status)?;
+    ensure!(
+        status.last_run.as_ref().is_none_or(|run| !run.problem.ends_with(ON_OWN_DISK)),
+        "the backup is stored, but it would not outlast its node: see the warning above"
+    );
     let is_proved: bool = is_of_attempt(&status, status.prove_time);
     if is_proved {
         eprintln!("all data was read back, and the state restores");

@@ -6,6 +6,7 @@ use fleet_core::model::{BackupRun, Backups};
 use fleet_proto::{
     convert::api::count,
     host::{BackUpHomesRequest, CheckRepositoryRequest, Repository},
+    problems::ON_OWN_DISK,
 };
 use fleet_restic::{Location, in_background, means_full, means_locked};
 use fleet_runtime::clock;
@@ -22,7 +23,7 @@ use crate::{
     backup::{
         Subject,
         catalog::{Catalog, Entry},
-        repository::{self, Content, Listing, ON_OWN_DISK, Restic, ResticError, Stored, short_id},
+        repository::{self, Content, Listing, Restic, ResticError, Stored, short_id},
         upkeep::Upkeep,
     },
     data_dir::VoterSecrets,
@@ -369,9 +370,11 @@ pub(super) async fn run(
     if let Err(problem) = Box::pin(attempt.run(&mut run)).await {
         run.problem = problem;
         run.is_complete = false;
-    } else if run.problem.is_empty() {
+    } else if run.is_complete
+        && let Some(problem) = Box::pin(attempt.own_disk_problem()).await
+    {
         // The backup stays complete, because quick retries would push older backups out.
-        run.problem = Box::pin(attempt.own_disk_problem()).await.unwrap_or_default();
+        run.problem = problem;
     }
     let Upkeep { record, has_pruned, expected, .. } = attempt.upkeep;
     *inventory = Inventory { location: record.target.location, snapshots: expected };
