@@ -9,6 +9,7 @@ use std::{
 };
 
 use fleet_home::task_inputs;
+use fleet_runtime::shares::apart;
 use fleet_types::FleetName;
 
 use crate::{
@@ -95,7 +96,7 @@ impl NodeHomes {
         if !new.is_empty() {
             let homes: Arc<Self> = self.clone();
             let erase = move || new.into_iter().for_each(|it| homes.follow_fleet_purge(it));
-            tokio::task::spawn_blocking(erase);
+            apart(erase);
         }
         orders
     }

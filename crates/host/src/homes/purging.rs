@@ -9,6 +9,7 @@ use std::{
 
 use fleet_home::StoreError;
 use fleet_proto::{convert::host::parse_agent, host::Purge};
+use fleet_runtime::shares::apart;
 use fleet_types::AgentId;
 
 use crate::{
@@ -100,7 +101,8 @@ impl NodeHomes {
         }
         if !new.is_empty() {
             let homes = self.clone();
-            tokio::task::spawn_blocking(move || new.into_iter().for_each(|it| homes.follow(it)));
+            // A large HOME takes minutes, so many purges could fill the daemon's own pool.
+            apart(move || new.into_iter().for_each(|it| homes.follow(it)));
         }
         ended
     }

@@ -17,7 +17,7 @@ use fleet_proto::{
 };
 use fleet_runtime::{
     held_back,
-    shares::{Part, Pool, apart},
+    shares::{Part, Pool, apart, on_thread},
 };
 use fleet_types::{AgentId, FleetName, limits::HOME_IMPORT_BYTES_MAX};
 use tokio::{runtime::Handle, sync::mpsc};
@@ -170,7 +170,9 @@ impl Host {
         agent: Option<AgentKey>,
     ) -> Result<ListPointsResponse, Status> {
         let (agent, homes) = (agent_of(agent)?, self.homes().clone());
-        blocking(move || Ok(ListPointsResponse { points: homes.of(&agent).points() })).await
+        let fleet: FleetName = agent.fleet.clone();
+        let list = move || ListPointsResponse { points: homes.of(&agent).points() };
+        on_thread(&fleet, list).await.map_err(|_| Status::unavailable("the node is stopping"))
     }
 
     /// Replaces the HOME of a stopped agent by an earlier state.

@@ -11,11 +11,12 @@ use fleet_proto::{
     host::{Assignment, DiskUser, TidyHomeRequest, TidyHomeResponse, tidy_home_request::Action},
     v1::HomeFile,
 };
-use fleet_types::AgentId;
+use fleet_runtime::shares::on_thread;
+use fleet_types::{AgentId, FleetName};
 use tokio::{task::spawn_blocking, time::timeout};
 use tonic::{Code, Status};
 
-use super::points::{agent_of, blocking, refused};
+use super::points::{agent_of, refused};
 use crate::{
     homes::table::{NodeHomes, Replacing},
     host::Host,
@@ -187,7 +188,8 @@ impl Host {
             }
             other => refused(&other),
         };
-        blocking(move || {
+        let fleet: FleetName = agent.fleet.clone();
+        let tidy = move || -> Result<TidyHomeResponse, Status> {
             let store: HomeStore = host.homes().of(&agent);
             let mut response: TidyHomeResponse = TidyHomeResponse::default();
             match request.action() {
@@ -216,7 +218,7 @@ impl Host {
                 }
             }
             Ok(response)
-        })
-        .await
+        };
+        on_thread(&fleet, tidy).await.map_err(|_| Status::unavailable("the node is stopping"))?
     }
 }

@@ -27,9 +27,12 @@ use fleet_proto::{
     },
     storage::TaskArchive,
 };
-use fleet_runtime::clock;
-use fleet_types::{AgentId, TaskId, limits::TASK_TEXT_BYTES_MAX};
-use tokio::{task::spawn_blocking, time::sleep};
+use fleet_runtime::{
+    clock, held_back,
+    shares::{Queue, Turn, in_turn},
+};
+use fleet_types::{AgentId, FleetName, TaskId, limits::TASK_TEXT_BYTES_MAX};
+use tokio::time::sleep;
 use tonic::{Code, Request, Response, Status};
 
 /// Directory below the data directory that says for each agent how far its folder is filled. A new
@@ -37,6 +40,10 @@ use tonic::{Code, Request, Response, Status};
 pub(crate) const MARKS: &str = "task-folders";
 /// Pause between two sweeps.
 const SWEEP_PAUSE: Duration = Duration::from_secs(600);
+/// Most threads of the daemon's pool that work on the files of fleets, and most for one fleet. The
+/// threads of `on_thread` would not do, because the paused clock of tests does not wait for them.
+const THREADS_MAX: usize = 16;
+const FLEET_THREADS_MAX: usize = 8;
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -54,6 +61,7 @@ struct Disk {
     marks: PathBuf,
     /// The inner lock orders the changes of an agent's folders.
     latest: Mutex<BTreeMap<AgentId, Arc<Mutex<Latest>>>>,
+    threads: Queue,
 }
 
 /// The files of tasks on this node.
@@ -212,13 +220,14 @@ impl TaskFiles {
             homes: Homes::new(homes),
             marks: data_dir.join(MARKS),
             latest: Mutex::default(),
+            threads: Queue::new(THREADS_MAX, FLEET_THREADS_MAX),
         }));
         let swept: Self = files.clone();
         fleet_runtime::spawn(async move {
             loop {
                 // The pause comes first, so that the leader names the running attempts meanwhile.
                 sleep(SWEEP_PAUSE).await;
-                if let Err(error) = swept.on_disk(Disk::sweep).await {
+                if let Err(error) = swept.on_disk(None, Disk::sweep).await {
                     tracing::warn!(%error, "old input files of tasks are not deleted");
                 }
             }
@@ -259,19 +268,29 @@ impl TaskFiles {
         folder
     }
 
+    /// Runs `work` in a turn of its fleet. Work for the whole node has no fleet, and needs no turn.
     async fn on_disk<T: Send + 'static>(
         &self,
+        fleet: Option<FleetName>,
         work: impl FnOnce(&Disk) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let disk: Arc<Disk> = self.0.clone();
-        spawn_blocking(move || work(&disk)).await?
+        let turn: Option<Turn> = match &fleet {
+            Some(fleet) => {
+                let turn = disk.threads.take(fleet);
+                Some(held_back::await_turn(fleet, "threads for the files of tasks", turn).await)
+            }
+            None => None,
+        };
+        in_turn(turn, move || work(&disk)).await?
     }
 
     async fn answer<T: Send + 'static>(
         &self,
+        fleet: Option<FleetName>,
         work: impl FnOnce(&Disk) -> io::Result<T> + Send + 'static,
     ) -> Answer<T> {
-        self.on_disk(work).await.map(Response::new).map_err(|error| {
+        self.on_disk(fleet, work).await.map(Response::new).map_err(|error| {
             let code: Code = match error.kind() {
                 ErrorKind::NotFound => Code::NotFound,
                 ErrorKind::InvalidData => Code::DataLoss,
@@ -302,7 +321,7 @@ impl TaskFolder {
         let work = move |disk: &Disk| {
             disk.change((&own.agent, own.task, own.revision), |all, name| change(&own, all, name))
         };
-        self.files.on_disk(work).await
+        self.files.on_disk(Some(self.agent.fleet.clone()), work).await
     }
 
     /// Creates the folder, without the files of earlier attempts.
@@ -407,7 +426,7 @@ impl TaskFileService for TaskFiles {
         request: Request<WriteUploadRequest>,
     ) -> Answer<WriteUploadResponse> {
         let WriteUploadRequest { fleet, upload, offset, data } = request.into_inner();
-        self.answer(move |disk| {
+        self.answer(fleet.parse().ok(), move |disk| {
             disk.inputs.write(&parse(&fleet)?, upload, offset, &data)?;
             Ok(WriteUploadResponse {})
         })
@@ -419,7 +438,7 @@ impl TaskFileService for TaskFiles {
         request: Request<CommitUploadRequest>,
     ) -> Answer<CommitUploadResponse> {
         let CommitUploadRequest { fleet, upload, key, files } = request.into_inner();
-        self.answer(move |disk| {
+        self.answer(fleet.parse().ok(), move |disk| {
             let archive: Archive = disk.inputs.commit(&parse(&fleet)?, upload, key, &files)?;
             Ok(CommitUploadResponse { archive: Some(archive.describe(key)) })
         })
@@ -427,7 +446,7 @@ impl TaskFileService for TaskFiles {
     }
 
     async fn list_inputs(&self, _: Request<ListInputsRequest>) -> Answer<ListInputsResponse> {
-        self.answer(|disk| Ok(ListInputsResponse { keys: disk.inputs.keys()? })).await
+        self.answer(None, |disk| Ok(ListInputsResponse { keys: disk.inputs.keys()? })).await
     }
 
     async fn retain_inputs(
@@ -436,7 +455,7 @@ impl TaskFileService for TaskFiles {
     ) -> Answer<RetainInputsResponse> {
         let RetainInputsRequest { needed, spare } = request.into_inner();
         let now: SystemTime = SystemTime::now();
-        self.answer(move |disk| {
+        self.answer(None, move |disk| {
             disk.inputs.retain(&needed.into_iter().collect(), &spare.into_iter().collect(), now)?;
             Ok(RetainInputsResponse {})
         })
@@ -447,11 +466,13 @@ impl TaskFileService for TaskFiles {
         &self,
         request: Request<ReadArchiveRequest>,
     ) -> Answer<ReadArchiveResponse> {
-        self.answer(move |disk| disk.read(request.get_ref())).await
+        let fleet: Option<FleetName> = request.get_ref().fleet.parse().ok();
+        self.answer(fleet, move |disk| disk.read(request.get_ref())).await
     }
 
     async fn fill_folder(&self, request: Request<FillFolderRequest>) -> Answer<FillFolderResponse> {
-        self.answer(move |disk| disk.fill(request.get_ref())).await
+        let agent: Option<AgentId> = request.get_ref().agent.parse().ok();
+        self.answer(agent.map(|it| it.fleet), move |disk| disk.fill(request.get_ref())).await
     }
 }
 

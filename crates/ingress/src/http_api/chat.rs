@@ -4,15 +4,12 @@ use std::time::Duration;
 
 use fleet_client::chat::REPEATS_HEADER;
 use fleet_proto::v1::ChatRepeats;
+use fleet_runtime::shares::in_turn;
 use futures::{StreamExt, stream};
 use http::{StatusCode, request::Parts};
 use hyper::body::Bytes;
 use serde_json::Value;
-use tokio::{
-    sync::OwnedMutexGuard,
-    task::spawn_blocking,
-    time::{Instant, timeout, timeout_at},
-};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
     Answer, HttpApi,
@@ -107,6 +104,7 @@ impl Output {
 /// Parses a request. A large body gets its own thread, so that other requests need not wait.
 async fn parse(
     entry: &HttpApi,
+    sender: &Admitted,
     head: Parts,
     body: Bytes,
     envelope: Envelope,
@@ -119,12 +117,8 @@ async fn parse(
     if !is_large {
         return work();
     }
-    let guard: OwnedMutexGuard<()> = entry.parsing.clone().lock_owned().await;
-    let guarded = move || -> Result<(Prompt, Fingerprint), Refusal> {
-        let _guard: OwnedMutexGuard<()> = guard;
-        work()
-    };
-    spawn_blocking(guarded).await.map_err(|_| Refusal::unavailable("this node is stopping"))?
+    let turn = entry.parsing.take(&sender.place.fleet).await;
+    in_turn(turn, work).await.map_err(|_| Refusal::unavailable("this node is stopping"))?
 }
 
 /// Reads the header `Fleet-Failure-Status`.
@@ -170,7 +164,7 @@ impl HttpApi {
         let body: Bytes = body.whole(CHAT_BYTES_MAX, &sender.place).await?;
         let arrived: Instant = Instant::now();
         let (mut prompt, fingerprint): (Prompt, Fingerprint) =
-            parse(self, head.clone(), body, envelope).await?;
+            parse(self, sender, head.clone(), body, envelope).await?;
         let chain: Chain = Chain::resolve(&sender.client, &mut prompt).await?;
         self.repeats.forget_if_orphaned(&fingerprint, &sender.client).await;
         let previous: Option<String> = prompt.previous_response_id.take();

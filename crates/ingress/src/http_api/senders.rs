@@ -10,10 +10,9 @@ use fleet_mcp::Audience;
 use fleet_proto::v1::{
     GetCallerRequest, GetCallerResponse, Member, grant_service_client::GrantServiceClient,
 };
-use fleet_runtime::shares::{Part, Pool};
+use fleet_runtime::shares::{Part, Pool, Queue};
 use fleet_types::AgentId;
 use http::{StatusCode, header::AUTHORIZATION, request::Parts};
-use tokio::sync::Mutex as AsyncMutex;
 use tonic::{Code, metadata::AsciiMetadataValue};
 
 use super::{chains::Continued, refusal::Refusal, repeats::Repeats};
@@ -74,8 +73,8 @@ pub struct HttpApi {
     pub(super) open: Open,
     pub(super) repeats: Repeats,
     pub(super) continued: Continued,
-    /// Held while a large request is parsed, because its values can take 100 times its size.
-    pub(super) parsing: Arc<AsyncMutex<()>>,
+    /// The one turn to parse a large request, whose values can take 100 times its size.
+    pub(super) parsing: Queue<Option<String>>,
 }
 
 /// The checked sender of a request.
@@ -88,6 +87,8 @@ pub(super) struct Admitted {
 
 /// A request that counts towards the limits until this value is dropped.
 pub(super) struct Place {
+    /// None for a grant of the whole cluster.
+    pub(super) fleet: Option<String>,
     _requests: [Part<String>; 2],
     /// The bytes in the shares of the sender and of its fleet.
     bytes: Mutex<[Part<String>; 2]>,
@@ -130,7 +131,7 @@ impl HttpApi {
             open: Open::new(),
             repeats: Repeats::default(),
             continued: Continued::default(),
-            parsing: Arc::default(),
+            parsing: Queue::new(1, 1),
         }
     }
 
@@ -172,9 +173,9 @@ impl HttpApi {
         }
         let bytes: [Part<String>; 2] = [
             self.open.bytes_of_senders.empty_part(sender),
-            self.open.bytes_of_fleets.empty_part(fleet),
+            self.open.bytes_of_fleets.empty_part(fleet.clone()),
         ];
-        Ok(Place { _requests: [of_sender, of_fleet], bytes: Mutex::new(bytes) })
+        Ok(Place { fleet, _requests: [of_sender, of_fleet], bytes: Mutex::new(bytes) })
     }
 
     /// Returns the agent whose key a request shows.

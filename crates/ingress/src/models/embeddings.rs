@@ -3,12 +3,13 @@
 use std::{future::ready, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use fleet_runtime::shares::on_thread;
 use fleet_types::AgentId;
 use http::{Request, StatusCode, header::CONTENT_TYPE};
 use http_body_util::BodyExt;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::{
@@ -117,7 +118,8 @@ impl Entry {
         let body = timeout(limit, Box::pin(asking)).await;
         let body = body.map_err(|_| failed(&format!("is silent for {} s", limit.as_secs())))??;
         let count = texts.len();
-        let vectors = spawn_blocking(move || vectors_in(&body, count)).await.ok().flatten();
+        let vectors =
+            on_thread(&agent.fleet, move || vectors_in(&body, count)).await.ok().flatten();
         vectors.ok_or_else(|| failed("gives no vector for each text: name a model for embeddings"))
     }
 }

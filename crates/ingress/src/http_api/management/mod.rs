@@ -17,6 +17,7 @@ mod tfstate;
 
 use fleet_client::json::{call, request, response_json, values};
 use fleet_proto::json::pool;
+use fleet_runtime::shares::{Turn, in_turn};
 use http::{
     HeaderValue, Method, Response, StatusCode,
     header::{CACHE_CONTROL, CONTENT_TYPE},
@@ -25,7 +26,6 @@ use http::{
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use prost_reflect::MethodDescriptor;
-use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use self::failure::Failure;
@@ -81,17 +81,15 @@ fn method_at(path: &str) -> Result<MethodDescriptor, Refusal> {
 /// requests nor add up their memory.
 async fn convert(
     api: &HttpApi,
+    sender: &Admitted,
     message: Bytes,
     work: impl FnOnce(Bytes) -> Result<Bytes, Status> + Send + 'static,
 ) -> Result<Bytes, Status> {
     if message.len() <= SMALL_BYTES_MAX {
         return work(message);
     }
-    let guard = api.parsing.clone().lock_owned().await;
-    let converted = spawn_blocking(move || {
-        let _guard = guard;
-        work(message)
-    });
+    let turn: Turn = api.parsing.take(&sender.place.fleet).await;
+    let converted = in_turn(turn, move || work(message));
     converted.await.map_err(|error| Status::internal(error.to_string()))?
 }
 
@@ -130,12 +128,13 @@ async fn carry_out(
         has_secret,
     };
     let json: Bytes = body.whole(REQUEST_BYTES_MAX, &sender.place).await?;
-    let request: Bytes = convert(api, json, move |json| reader.read(&json)).await?;
+    let request: Bytes = convert(api, sender, json, move |json| reader.read(&json)).await?;
     if path == download::PATH {
         return Ok(Box::pin(download::begin(&sender.client, request)).await?);
     }
     let response: Bytes = Box::pin(call::once(&sender.client, path_of(&method), request)).await?;
-    Ok(success(convert(api, response, move |response| response_json(&method, response)).await?))
+    let to_json = move |response: Bytes| response_json(&method, response);
+    Ok(success(convert(api, sender, response, to_json).await?))
 }
 
 /// Returns an answer with JSON.

@@ -22,7 +22,10 @@ use std::{
 use fleet_proto::host::{
     ReadActionsRequest, ReadActionsResponse, action_log_service_server::ActionLogService,
 };
-use fleet_runtime::{clock, held_back};
+use fleet_runtime::{
+    clock, held_back,
+    shares::{self, Turn, in_turn},
+};
 use fleet_types::{AgentId, FleetName, share};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -87,12 +90,19 @@ pub(super) struct ActionLog {
     queued: Notify,
     /// None until the first use, so that the daemon's start does not wait for the files.
     store: Mutex<Option<Store>>,
+    /// Readers wait here, by fleet, because each would hold a thread while it waits for `store`.
+    readers: shares::Queue<String>,
 }
 
 impl ActionLog {
     pub(super) fn new(directory: PathBuf) -> Arc<Self> {
-        let queued: Notify = Notify::new();
-        Arc::new(Self { directory, queue: Mutex::default(), queued, store: Mutex::default() })
+        Arc::new(Self {
+            directory,
+            queue: Mutex::default(),
+            queued: Notify::new(),
+            store: Mutex::default(),
+            readers: shares::Queue::new(1, 1),
+        })
     }
 
     /// Writes the queue to the files, and then lets `read` use them. This blocks.
@@ -123,6 +133,17 @@ impl ActionLog {
             // This fails only while the runtime ends.
             let _ = spawn_blocking(move || log.flush_and(|_| ())).await;
         }
+    }
+
+    /// Answers a reader in its fleet's turn.
+    async fn read(
+        self: Arc<Self>,
+        request: ReadActionsRequest,
+    ) -> Result<ReadActionsResponse, Status> {
+        let turn: Turn = self.readers.take(&request.fleet).await;
+        let read = move || self.flush_and(|store| store.read(&request));
+        let answer = in_turn(turn, read).await.map_err(io::Error::other)?;
+        answer.map_err(|error| Status::data_loss(error.to_string()))
     }
 
     /// Writes each entry as soon as it waits. Never returns.
@@ -206,16 +227,17 @@ impl ActionLogService for Entry {
         &self,
         request: Request<ReadActionsRequest>,
     ) -> Result<Response<ReadActionsResponse>, Status> {
-        let log: Arc<ActionLog> = self.actions.clone();
-        let read = move || log.flush_and(|store| store.read(request.get_ref()));
-        let answer = spawn_blocking(read).await.map_err(io::Error::other)?;
-        answer.map(Response::new).map_err(|error| Status::data_loss(error.to_string()))
+        self.actions.clone().read(request.into_inner()).await.map(Response::new)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use fleet_proto::v1::action::Kind;
+    use futures::future::join_all;
+    use tokio::{runtime::Builder, time::timeout};
 
     use super::*;
 
@@ -263,5 +285,21 @@ mod tests {
         std::fs::remove_file(obstacle).unwrap();
         recorder.note_call("book", &Value::Null, "ok");
         assert_eq!(kinds(&recorder), [Kind::Dropped, Kind::Called]);
+    }
+
+    #[test]
+    fn readers_that_wait_for_a_slow_disk_leave_the_node_its_threads() {
+        let runtime =
+            Builder::new_current_thread().max_blocking_threads(2).enable_time().build().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let log: Arc<ActionLog> = ActionLog::new(folder.path().into());
+        let slow_disk = log.store.lock().unwrap();
+        let readers = (0..9).map(|_| log.clone().read(ReadActionsRequest::default()));
+        let has_thread: bool = runtime.block_on(async {
+            let own_work = async { timeout(Duration::from_secs(30), spawn_blocking(|| ())).await };
+            tokio::select! { biased; _ = join_all(readers) => false, ended = own_work => ended.is_ok() }
+        });
+        drop(slow_disk);
+        assert!(has_thread);
     }
 }
