@@ -7,7 +7,6 @@
 //! - A call that has begun is finished, even if it spends the rest of a budget.
 
 use std::{
-    collections::BTreeMap,
     path::Path,
     sync::{Arc, Mutex},
     time::Duration,
@@ -18,6 +17,7 @@ use fleet_proto::{
     host::{FleetRoutes, SetRoutesRequest},
     v1::model_route::Api,
 };
+use fleet_runtime::shares::{Part, Pool};
 use fleet_types::{AgentId, limits::MODEL_CALLS_MAX};
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response, StatusCode, header, request::Parts};
@@ -92,28 +92,16 @@ pub struct Entry {
     /// The reasons why TCP routes fail.
     pub tcp_problems: TcpProblems,
     buffers: Buffers,
-    open_calls: Arc<Mutex<BTreeMap<AgentId, usize>>>,
+    open_calls: Pool<AgentId>,
 }
 
 /// A call that counts towards the limit of its agent until this value is dropped.
 struct OpenCall {
-    all: Arc<Mutex<BTreeMap<AgentId, usize>>>,
+    _counted: Part<AgentId>,
     agent: AgentId,
     book_usage: BookUsage,
     /// Closes the agent's connection when the agent's lease ends.
     _watcher: AbortOnDropHandle<()>,
-}
-
-impl Drop for OpenCall {
-    fn drop(&mut self) {
-        let mut all = self.all.lock().expect("no holder panics");
-        if let Some(open) = all.get_mut(&self.agent) {
-            *open -= 1;
-            if *open == 0 {
-                all.remove(&self.agent);
-            }
-        }
-    }
 }
 
 impl OpenCall {
@@ -213,7 +201,7 @@ impl Entry {
             catalogs: Catalogs::default(),
             approved_calls: tools::ApprovedCalls::default(),
             tool_sessions: tools::Sessions::default(),
-            open_calls: Arc::default(),
+            open_calls: Pool::per_key(MODEL_CALLS_MAX),
         }
     }
 
@@ -239,21 +227,18 @@ impl Entry {
             return Err(Refusal::new(StatusCode::UNAUTHORIZED, "invalid_api_key", why));
         };
         let agent = holder.id.clone();
-        let mut all = self.open_calls.lock().expect("no holder panics");
-        let open = all.entry(agent.clone()).or_default();
-        if *open >= MODEL_CALLS_MAX {
+        let Some(_counted) = self.open_calls.take(agent.clone()) else {
             let why =
                 format!("agent {agent} has {MODEL_CALLS_MAX} calls open: wait for one of them");
             return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "too_many_calls", why));
-        }
-        *open += 1;
+        };
         let close = close.clone();
         let watcher = fleet_runtime::spawn(async move {
             holder.lease_ended.await;
             close.cancel();
         });
         Ok(OpenCall {
-            all: self.open_calls.clone(),
+            _counted,
             agent,
             book_usage: holder.book_usage,
             _watcher: AbortOnDropHandle::new(watcher),

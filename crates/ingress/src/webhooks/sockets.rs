@@ -13,14 +13,11 @@
 //! - The caller's bytes reach the agent only after the agent has answered with 101.
 //! - The caller sees no other answer of the agent, because the same path may serve a private page.
 
-use std::{
-    net::IpAddr,
-    sync::{Arc, Mutex, Weak},
-    time::Duration,
-};
+use std::{net::IpAddr, time::Duration};
 
 use fleet_proto::resource::SOCKET_PREFIX;
-use fleet_types::{AgentId, share};
+use fleet_runtime::shares::{Part, Pool};
+use fleet_types::{AgentId, FleetName};
 use futures::future::try_join;
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri,
@@ -63,6 +60,9 @@ const CLOSING_MAX: Duration = Duration::from_secs(5);
 
 /// A caller's machine, and the agent that it calls.
 type Pair = (IpAddr, AgentId);
+
+/// A WebSocket that counts until this value is dropped.
+pub(super) type Counted = (Part<IpAddr>, Part<Pair>, Part<FleetName>);
 
 /// A caller's request for a WebSocket.
 pub(super) struct Handshake {
@@ -163,7 +163,7 @@ async fn carry(caller: impl AsyncRead + AsyncWrite, agent: impl AsyncRead + Asyn
 }
 
 /// Joins both sides after the answer 101, and keeps the WebSocket counted until it ends.
-pub(super) fn join(counted: Arc<Pair>, caller: OnUpgrade, agent: OnUpgrade) {
+pub(super) fn join(counted: Counted, caller: OnUpgrade, agent: OnUpgrade) {
     fleet_runtime::spawn(async move {
         let _held = counted;
         let sides: hyper::Result<(Upgraded, Upgraded)> = try_join(caller, agent).await;
@@ -178,29 +178,32 @@ pub(super) fn too_many(status: StatusCode) -> Response<Body> {
 }
 
 /// The WebSockets of this entry. They have limits of their own, so that webhooks keep their room.
-#[derive(Default)]
-pub(super) struct Sockets(Mutex<Vec<Weak<Pair>>>);
+pub(super) struct Sockets {
+    of_machines: Pool<IpAddr>,
+    of_pairs: Pool<Pair>,
+    of_fleets: Pool<FleetName>,
+}
+
+impl Default for Sockets {
+    fn default() -> Self {
+        Self {
+            of_machines: Pool::per_key(MACHINE_SOCKETS_MAX),
+            of_pairs: Pool::per_key(PAIR_SOCKETS_MAX),
+            of_fleets: Pool::with_reserve(SOCKETS_MAX),
+        }
+    }
+}
 
 impl Sockets {
     /// Counts a WebSocket until the result is dropped, or returns the status of its refusal.
-    pub(super) fn count(&self, pair: Pair) -> Result<Arc<Pair>, StatusCode> {
-        let mut open = self.0.lock().expect("no holder panics");
-        open.retain(|it| it.strong_count() > 0);
-        let own = || open.iter().filter_map(Weak::upgrade).filter(|it| it.0 == pair.0);
-        if own().count() >= MACHINE_SOCKETS_MAX
-            || own().filter(|it| it.1 == pair.1).count() >= PAIR_SOCKETS_MAX
-        {
-            return Err(StatusCode::TOO_MANY_REQUESTS);
-        }
-        let of_fleet =
-            open.iter().filter_map(Weak::upgrade).filter(|it| it.1.fleet == pair.1.fleet);
-        if !share::has_room(SOCKETS_MAX, open.len() + 1, of_fleet.count() + 1) {
+    pub(super) fn count(&self, pair: Pair) -> Result<Counted, StatusCode> {
+        let of_machine = self.of_machines.take(pair.0).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
+        let of_pair = self.of_pairs.take(pair.clone()).ok_or(StatusCode::TOO_MANY_REQUESTS)?;
+        let Some(of_fleet) = self.of_fleets.take(pair.1.fleet.clone()) else {
             fleet_runtime::held_back::note(&pair.1.fleet, "public WebSockets");
             return Err(StatusCode::SERVICE_UNAVAILABLE);
-        }
-        let counted: Arc<Pair> = Arc::new(pair);
-        open.push(Arc::downgrade(&counted));
-        Ok(counted)
+        };
+        Ok((of_machine, of_pair, of_fleet))
     }
 
     /// Answers a handshake. Returns none if the agent has no such WebSocket, so that the request
@@ -212,7 +215,7 @@ impl Sockets {
         is_away: fn(&Status) -> bool,
     ) -> Option<Response<Body>> {
         let id: &AgentId = &handshake.id;
-        let counted: Arc<Pair> = match self.count((handshake.machine, id.clone())) {
+        let counted: Counted = match self.count((handshake.machine, id.clone())) {
             Ok(counted) => counted,
             Err(status) => return Some(too_many(status)),
         };
@@ -242,6 +245,7 @@ impl Sockets {
 
 #[cfg(test)]
 mod tests {
+    use fleet_types::share;
     use tokio::io::{AsyncReadExt, duplex};
 
     use super::*;
@@ -284,7 +288,7 @@ mod tests {
         assert_eq!(open.len(), MACHINE_SOCKETS_MAX);
         open.extend((0..2_000).filter_map(|number| count(1 + number % 100, number).ok()));
         assert_eq!(open.len(), SOCKETS_MAX);
-        assert_eq!(count(200, 0), Err(StatusCode::SERVICE_UNAVAILABLE));
+        assert_eq!(count(200, 0).err(), Some(StatusCode::SERVICE_UNAVAILABLE));
         open.swap_remove(0);
         open.push(count(0, 0).unwrap());
         let of_other_fleet = |number: u8| {
