@@ -3,7 +3,7 @@
 use fleet_proto::host::Assignment;
 use fleet_types::HostList;
 
-use crate::{definition::Definition, launch_plan::overlay};
+use crate::{bots::ChannelKind, definition::Definition, launch_plan::overlay};
 
 /// Programs disagree on the case of these names.
 const VARIABLES: [&str; 5] =
@@ -13,30 +13,6 @@ const VARIABLES: [&str; 5] =
 const LOOPBACK: &str = "127.0.0.1,localhost,::1";
 const FIXED_VARIABLES: [(&str, &str); 3] =
     [("NO_PROXY", LOOPBACK), ("no_proxy", LOOPBACK), ("NODE_USE_ENV_PROXY", "1")];
-
-/// Returns the hosts of a chat service, for messages and for media.
-fn hosts_of(service: &str) -> &'static [&'static str] {
-    match service {
-        "telegram" => &["api.telegram.org"],
-        "whatsapp" => &["web.whatsapp.com", "*.whatsapp.net"],
-        "whatsapp_cloud" => &["graph.facebook.com", "lookaside.fbsbx.com"],
-        "slack" => &["slack.com", "*.slack.com"],
-        "discord" => &["discord.com", "*.discord.gg", "cdn.discordapp.com", "media.discordapp.net"],
-        _ => &[],
-    }
-}
-
-/// Returns the hosts of a service that only a channel in `bot` opens, so that an upgrade opens no
-/// host to an agent that has such a channel in its `config`.
-fn hosts_for_bots(service: &str) -> &'static [&'static str] {
-    match service {
-        "sms" => &["api.twilio.com"],
-        "msteams" => {
-            &["login.microsoftonline.com", "login.botframework.com", "smba.trafficmanager.net"]
-        }
-        _ => &[],
-    }
-}
 
 impl Definition {
     /// Returns the environment variables about the proxy; none for an agent without a list.
@@ -70,12 +46,14 @@ impl Definition {
         let mut hosts = Vec::new();
         let channels = assignment.spec.iter().flat_map(|it| &it.bot).flat_map(|it| &it.channels);
         let usual = channels.clone().filter(|(_, it)| it.server.is_empty());
-        let of_bot = usual.flat_map(|(name, _)| hosts_for_bots(name));
+        let of_bot =
+            usual.map(|(name, _)| ChannelKind::of(name)).filter(|it| it.opens_only_for_bots);
         for (name, channel) in channels.filter(|(_, it)| !it.server.is_empty()) {
             services.retain(|service| *service != name.as_str());
             hosts.extend_from_slice(HostList::of_server(&channel.server).entries());
         }
-        let known = services.into_iter().flat_map(hosts_of).chain(of_bot);
+        let stated = services.into_iter().map(ChannelKind::of).filter(|it| !it.opens_only_for_bots);
+        let known = stated.chain(of_bot).flat_map(|it| it.hosts);
         known.filter_map(|it| it.parse().ok()).chain(hosts).collect()
     }
 }

@@ -143,6 +143,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-mcp",
             "fleet-manifest",
             "fleet-page",
+            "fleet-definition",
             "fleet-control",
             "fleet-server",
         ],

@@ -10,6 +10,7 @@ mod summary;
 
 use fleet_control::{auth::caller::Caller, leader::tasks::takes_messages};
 use fleet_core::{Agent, Operation, State, commands::SetSuspension};
+use fleet_definition::bots::ChannelKind;
 use fleet_proto::{
     convert::hosting::parse_notice,
     resource,
@@ -24,12 +25,10 @@ impl Api {
     pub(crate) fn note_hosting(&self, state: &State, agent: &Agent, shown: &mut v1::Agent) {
         let runtime = self.runtimes.get(&agent.spec.runtime);
         let bot = agent.spec.bot.as_deref();
-        // A channel with a token or a password has no account to link. signal-cli has its own.
+        // A channel with a token or a password has no account to link.
         let links = bot.is_none_or(|bot| {
             bot.channels.iter().any(|(name, it)| {
-                !matches!(name.as_str(), "web" | "signal")
-                    && it.token.is_none()
-                    && it.password.is_none()
+                !ChannelKind::of(name).needs_no_link && it.token.is_none() && it.password.is_none()
             })
         });
         let admits = bot.is_none_or(|it| it.audience == fleet_core::model::Audience::Invited);

@@ -9,6 +9,7 @@ use fleet_control::{
     leader::{Meters, Observed},
 };
 use fleet_core::{Agent, Desired, State};
+use fleet_definition::bots::ChannelKind;
 use fleet_proto::{
     convert::tell,
     problems::reasons,
@@ -25,8 +26,6 @@ use crate::Api;
 
 /// Age of a result from which its delay is a problem, and up to which its failure is one.
 const UNDELIVERED_MS: std::ops::Range<u64> = 60_000..2 * 3_600_000;
-/// On these channels, the id of a person also names the chat with that person.
-const OWNER_CHANNELS: [&str; 3] = ["telegram", "whatsapp", "sms"];
 
 /// Fewer refusals in a row may come from guests who have blocked the bot.
 const REFUSED_CHATS_MIN: u32 = 3;
@@ -180,7 +179,7 @@ impl Api {
             let has_chat = bot
                 .channels
                 .iter()
-                .any(|(name, it)| OWNER_CHANNELS.contains(&name.as_str()) && !it.me.is_empty());
+                .any(|(name, it)| ChannelKind::of(name).id_names_chat && !it.me.is_empty());
             let has_notifier = || {
                 state
                     .notifiers()
@@ -190,7 +189,7 @@ impl Api {
             // A gateway counts its refused messages, and does not tell whose they are.
             let may_have_missed = self.observed.report_on(agent, |report| {
                 let mut own =
-                    report.channels.iter().filter(|it| OWNER_CHANNELS.contains(&it.name.as_str()));
+                    report.channels.iter().filter(|it| ChannelKind::of(&it.name).id_names_chat);
                 own.any(|it| it.delivery.as_ref().is_some_and(|it| it.refused > 0))
             }) == Some(true)
                 && waits.is_some();

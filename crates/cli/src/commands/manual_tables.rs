@@ -6,6 +6,7 @@ use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result};
 use fleet_control::network::methods::manual::table_of_roles;
+use fleet_definition::bots::CHANNEL_KINDS;
 use fleet_proto::problems::{KINDS, ProblemKind};
 
 /// A table in Markdown, and its place in the reference.
@@ -23,9 +24,22 @@ fn problems(kinds: &[ProblemKind]) -> Table {
     Table { page: "problems.md", start: format!("\n## {}\n", kinds[0].topic), text }
 }
 
+fn hosts_of_channels() -> Table {
+    let mut text = String::from("| declared channel | adds |\n|---|---|\n");
+    for kind in CHANNEL_KINDS.iter().filter(|kind| !kind.hosts.is_empty()) {
+        let place: &str = if kind.opens_only_for_bots { " in `bot`" } else { "" };
+        text += &format!("| `{}`{place} | `{}` |\n", kind.name, kind.hosts.join("`, `"));
+    }
+    Table { page: "network.md", start: "\n| declared channel |".into(), text }
+}
+
 fn tables() -> Vec<Table> {
     let roles = Table { page: "roles.md", start: "\n| roles |".into(), text: table_of_roles() };
-    KINDS.chunk_by(|a, b| a.topic == b.topic).map(problems).chain([roles]).collect()
+    KINDS
+        .chunk_by(|a, b| a.topic == b.topic)
+        .map(problems)
+        .chain([roles, hosts_of_channels()])
+        .collect()
 }
 
 impl Table {

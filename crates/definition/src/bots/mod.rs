@@ -11,9 +11,12 @@
 //! pass through no template and never enter the configuration.
 //!
 //! `skills.rs` makes skills readable for the gateways. `webhooks.rs` says which bots can rest.
-//! `services.rs` checks ids and servers. `sharing.rs` judges agents without these settings.
+//! `channel_kinds.rs` is the table of chat services. `services.rs` checks ids and servers against
+//! their forms (`forms.rs`). `sharing.rs` judges agents without these settings.
 
+mod channel_kinds;
 mod conflicts;
+mod forms;
 mod services;
 mod settings;
 mod sharing;
@@ -23,6 +26,7 @@ mod webhooks;
 
 use std::collections::BTreeMap;
 
+pub use channel_kinds::{CHANNEL_KINDS, ChannelKind, Signature};
 use fleet_proto::{
     convert::{api::home, bots::invalid},
     host::Assignment,
@@ -34,9 +38,7 @@ use serde_json::Value;
 pub use settings::BotSettings;
 pub use sharing::Sharing;
 pub use table::BotTable;
-pub use webhooks::{
-    SMS_PATH, TELEGRAM_PATH, foreign_webhook, secret_token, value_of_variable, why_awake,
-};
+pub use webhooks::{foreign_webhook, secret_token, value_of_variable, why_awake};
 
 use crate::{
     Runtimes,

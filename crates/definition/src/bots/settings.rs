@@ -6,9 +6,9 @@ use fleet_proto::v1::{AgentSpec, Bot, BotChannel, File, bot::Audience};
 use serde_json::{Map, Value, json};
 
 use super::{
-    Place,
+    ChannelKind, Place,
     conflicts::is_same,
-    services::host_and_port,
+    forms::host_and_port,
     skills,
     table::{BotTable, Case},
     webhooks::SECRET_TOKEN,
@@ -236,7 +236,7 @@ impl<'a> BotSettings<'a> {
             || !bot.notice.is_empty()
             || !bot.tests.is_empty()
             || bot.channels.iter().any(|(name, it)| {
-                matches!(name.as_str(), "web" | "sms") || !it.app_secret.is_empty()
+                ChannelKind::of(name).is_served_by_tuning(!it.app_secret.is_empty())
             })
     }
 

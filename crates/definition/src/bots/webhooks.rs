@@ -4,11 +4,7 @@ use fleet_proto::v1::{Bot, BotChannel};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-/// The stored path to which Telegram sends its updates, in every runtime.
-pub const TELEGRAM_PATH: &str = "/telegram";
-
-/// The stored path that Twilio calls.
-pub const SMS_PATH: &str = "/sms";
+use super::{CHANNEL_KINDS, ChannelKind};
 
 /// The variable with Telegram's secret token. An assignment names the bot's token for it.
 pub(super) const SECRET_TOKEN: &str = "BOT_TELEGRAM_SECRET_TOKEN";
@@ -34,7 +30,8 @@ pub fn value_of_variable(bot: Option<&Bot>, variable: &str, secret: String) -> S
 
 /// Warns of a webhook beside the cluster's domain, because services accept a misspelt address.
 pub fn foreign_webhook(bot: &Bot, domain: impl Fn() -> Option<String>) -> Option<String> {
-    [("telegram", "Telegram"), ("sms", "Twilio")].into_iter().find_map(|(name, service)| {
+    CHANNEL_KINDS.iter().find_map(|kind| {
+        let (name, service): (&str, &str) = (kind.name, kind.webhook_caller?);
         let address: &str = &bot.channels.get(name)?.webhook;
         let host: &str = address.strip_prefix("https://")?.split([':', '/']).next()?;
         let domain: String = domain().filter(|it| !it.eq_ignore_ascii_case(host))?;
@@ -48,17 +45,7 @@ pub fn foreign_webhook(bot: &Bot, domain: impl Fn() -> Option<String>) -> Option
 /// Returns why a bot must keep running although it is idle, as words that follow "because".
 pub fn why_awake(bot: &Bot) -> Option<String> {
     bot.channels.iter().find_map(|(name, channel)| {
-        let why: &str = match name.as_str() {
-            "web" | "whatsapp_cloud" | "sms" => return None,
-            "telegram" if !channel.webhook.is_empty() => return None,
-            "slack" if !channel.app_secret.is_empty() => return None,
-            "telegram" => "polls: state `webhook` in that channel",
-            "slack" => "keeps a connection: state `app_secret` in place of `app_token`",
-            "whatsapp" => "keeps a connection: use nanobot with the channel whatsapp_cloud",
-            "matrix" | "mail" => "polls",
-            "msteams" => "has no stored path",
-            _ => "keeps a connection",
-        };
+        let why: &str = ChannelKind::of(name).why_awake(channel)?;
         Some(format!("its channel {name} {why}"))
     })
 }

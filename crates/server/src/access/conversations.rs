@@ -2,6 +2,7 @@
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use fleet_definition::{
+    bots::ChannelKind,
     channels::one_line,
     history::{Reply, Request as Order},
 };
@@ -35,8 +36,6 @@ const SENTENCE_CHARS_MAX: usize = 500;
 const DAILY_STATES: u32 = 7;
 /// The channel of the messages that came through the cluster.
 const OWN_CHANNEL: &str = "api:";
-/// The channels that name a guest by a phone number.
-const PHONE_CHANNELS: [&str; 4] = ["sms", "signal", "whatsapp", "whatsapp_cloud"];
 /// Most digits of a phone number. Signal's UUIDs and WhatsApp's groups have more.
 const PHONE_DIGITS_MAX: usize = 15;
 
@@ -52,7 +51,8 @@ fn parse_id(field: &str, id: &str) -> Result<String, Status> {
 
 /// Returns the id for a phone number as people write it, like `sms:+44 (0)20 7946-0000`.
 fn plain_number(guest: &str) -> Option<String> {
-    let (channel, id) = guest.split_once(':').filter(|it| PHONE_CHANNELS.contains(&it.0))?;
+    let (channel, id) =
+        guest.split_once(':').filter(|it| ChannelKind::of(it.0).has_phone_numbers)?;
     let mut number: String = id.replace("(0)", "");
     number.retain(|it| !it.is_whitespace() && !matches!(it, '(' | ')' | '-' | '‐'..='―'));
     let digits: &str = number.strip_prefix('+').unwrap_or(&number);

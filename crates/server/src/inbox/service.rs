@@ -62,7 +62,7 @@ pub(super) fn stored_as<'a>(agent: &'a Agent, path: &str) -> Option<&'a str> {
     let mut listed = agent.spec.stored_paths.iter().map(String::as_str);
     listed
         .find(|listed| public_port(path, std::iter::once((*listed, 0))).is_some())
-        .or_else(|| Some(super::signatures::signed_path(agent, path)?.0))
+        .or_else(|| Some(super::signatures::signed_path(agent, path)?.path))
 }
 
 /// Returns an agent if the agent exists and should run.

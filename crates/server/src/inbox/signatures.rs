@@ -7,42 +7,39 @@ use std::collections::BTreeSet;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use fleet_control::auth::{keyring::Keyring, sealing::open};
 use fleet_core::{Agent, State, model::BotChannel};
-use fleet_definition::bots::{SMS_PATH, TELEGRAM_PATH, secret_token};
+use fleet_definition::bots::{ChannelKind, Signature, secret_token};
 use fleet_proto::storage::HttpRequest;
 use fleet_types::{AgentId, SecretName};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-const SLACK: &str = "/slack";
-/// Each path has the name of its channel.
-const PATHS: [&str; 4] = ["/whatsapp_cloud", SLACK, SMS_PATH, TELEGRAM_PATH];
-
-fn channel_at<'a>(agent: &'a Agent, path: &str) -> Option<&'a BotChannel> {
-    let mut channels = agent.spec.bot.as_ref()?.channels.iter();
-    channels.find(|it| it.0 == path[1..]).map(|it| &it.1)
+/// A path of an agent whose requests need a signature.
+pub(super) struct SignedPath<'a> {
+    pub(super) path: &'static str,
+    scheme: Signature,
+    channel: &'a BotChannel,
+    secret: &'a SecretName,
 }
 
-/// Returns a path with the secret that signs its requests; none for any other path.
-pub(super) fn signed_path<'a>(
-    agent: &'a Agent,
-    path: &str,
-) -> Option<(&'static str, &'a SecretName)> {
-    let known = PATHS.into_iter().find(|it| *it == path)?;
-    let channel: &BotChannel = channel_at(agent, known)?;
-    let secret = if channel.webhook.is_empty() { &channel.app_secret } else { &channel.token };
-    Some((known, secret.as_ref()?))
+/// Returns none if the requests at a path need no signature.
+pub(super) fn signed_path<'a>(agent: &'a Agent, path: &str) -> Option<SignedPath<'a>> {
+    agent.spec.bot.as_ref()?.channels.iter().find_map(|(name, channel)| {
+        let (path, scheme) = ChannelKind::of(name).signed_path.filter(|it| it.0 == path)?;
+        let secret = if channel.webhook.is_empty() { &channel.app_secret } else { &channel.token };
+        Some(SignedPath { path, scheme, channel, secret: secret.as_ref()? })
+    })
 }
 
-fn verify(key: &str, path: &str, request: &HttpRequest) -> Option<()> {
+fn verify(key: &str, scheme: Signature, request: &HttpRequest) -> Option<()> {
     let header =
         |name: &str| request.headers.iter().find(|it| it.name == name).map(|it| &it.value[..]);
     let mut mac = Hmac::<Sha256>::new_from_slice(key.trim().as_bytes()).ok()?;
-    if path == TELEGRAM_PATH {
+    if scheme == Signature::Telegram {
         // Digests are compared in constant time.
         let stated = mac.clone().chain_update(header("x-telegram-bot-api-secret-token")?);
         return mac.chain_update(secret_token(key)).verify(&stated.finalize().into_bytes()).ok();
     }
-    let signature = if path == SLACK {
+    let signature = if scheme == Signature::Slack {
         mac.update(&[b"v0:", header("x-slack-request-timestamp")?, b":"].concat());
         header("x-slack-signature")?.strip_prefix(b"v0=")?
     } else {
@@ -70,7 +67,9 @@ fn verify_sms(key: &str, webhook: &str, id: &AgentId, request: &HttpRequest) -> 
 
 /// Returns whether a request has the signature that its path needs, or needs none.
 pub(super) fn admits(state: &State, keys: &Keyring, agent: &Agent, request: &HttpRequest) -> bool {
-    let Some((path, name)) = signed_path(agent, super::service::path_of(request)) else {
+    let Some(SignedPath { scheme, channel, secret: name, .. }) =
+        signed_path(agent, super::service::path_of(request))
+    else {
         return true;
     };
     let key = || {
@@ -79,9 +78,11 @@ pub(super) fn admits(state: &State, keys: &Keyring, agent: &Agent, request: &Htt
         open(keys, &state.secret(&fleet.name, name)?.with_version(version)?)
     };
     let Some(key) = key() else { return false };
-    match channel_at(agent, path).filter(|_| path == SMS_PATH) {
-        Some(channel) => verify_sms(&key, &channel.webhook, &agent.id, request).is_some(),
-        None => verify(&key, path, request).is_some(),
+    match scheme {
+        Signature::Twilio => verify_sms(&key, &channel.webhook, &agent.id, request).is_some(),
+        Signature::Telegram | Signature::Meta | Signature::Slack => {
+            verify(&key, scheme, request).is_some()
+        }
     }
 }
 
@@ -121,10 +122,11 @@ mod tests {
         let is_admitted = |stated: &str| {
             let name: String = "x-telegram-bot-api-secret-token".into();
             let headers: Vec<HttpHeader> = vec![HttpHeader { name, value: stated.into() }];
-            verify("1:a", TELEGRAM_PATH, &HttpRequest { headers, ..Default::default() }).is_some()
+            verify("1:a", Signature::Telegram, &HttpRequest { headers, ..Default::default() })
+                .is_some()
         };
         assert!(is_admitted(&secret_token("1:a")));
         assert!(!is_admitted(&secret_token("1:b")) && !is_admitted("1:a") && !is_admitted(""));
-        assert_eq!(verify("1:a", TELEGRAM_PATH, &HttpRequest::default()), None);
+        assert_eq!(verify("1:a", Signature::Telegram, &HttpRequest::default()), None);
     }
 }

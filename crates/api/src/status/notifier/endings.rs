@@ -7,8 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use fleet_core::{Agent, NodeStatus, State, model::ToldProblem};
 use fleet_proto::{
-    problems,
-    problems::reasons,
+    problems::{self, reasons},
     resource,
     v1::{Problem, agent::State as AgentState},
 };

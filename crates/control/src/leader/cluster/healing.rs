@@ -12,10 +12,9 @@ use std::{
 use fleet_core::{
     Agent, Node, NodeStatus, Operation, Role, State,
     commands::RevokeLease,
-    model::BotChannel,
     scheduler::healing::{self, Facts, Hindrance, Pending, Remedy, Signs, Waits},
 };
-use fleet_definition::config_merge;
+use fleet_definition::{bots::ChannelKind, config_merge};
 use fleet_runtime::clock;
 use fleet_types::NodeId;
 use futures::{FutureExt, future::join_all};
@@ -36,8 +35,6 @@ const HANDOVER_MAX: Duration = Duration::from_secs(2);
 /// voters with different views could pass the lead in a circle.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(10);
 const HANDOVERS_KEPT: Duration = Duration::from_secs(600);
-/// The channel that acknowledges through its node even when it keeps a connection of its own.
-const HELD_CHANNEL: &str = "telegram";
 
 /// The leader's present action on each sick node, which `status` explains.
 #[derive(Default)]
@@ -68,11 +65,6 @@ impl Remedies {
     }
 }
 
-/// Returns whether a bot's channel is the web chat or takes signed webhooks.
-fn arrives_through_node(name: &str, channel: &BotChannel) -> bool {
-    name == "web" || name == "sms" || channel.app_secret.is_some()
-}
-
 /// Returns whether an agent has a channel whose acknowledgements its node cannot hold back.
 ///
 /// The configuration counts besides the reports, because a new leader gets no report from a node
@@ -83,9 +75,12 @@ fn acknowledges_directly(leader: &Leader, state: &State, agent: &Agent) -> bool 
     let of_bot = || agent.spec.bot.iter().flat_map(|bot| &bot.channels);
     let is_direct = |name: &str| {
         let channel = name.split_once('/').map_or(name, |(channel, _account)| channel);
-        channel != HELD_CHANNEL
+        let kind: &ChannelKind = ChannelKind::of(channel);
+        !kind.acknowledges_through_node
             && !table.called_channels.iter().any(|it| it == channel)
-            && !of_bot().any(|(name, it)| name == channel && arrives_through_node(name, it))
+            && !of_bot().any(|(name, it)| {
+                name == channel && kind.is_served_by_tuning(it.app_secret.is_some())
+            })
     };
     let reported =
         leader.observed.report_on(agent, |said| said.channels.iter().any(|it| is_direct(&it.name)));
