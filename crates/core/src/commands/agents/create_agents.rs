@@ -39,7 +39,7 @@ pub struct AgentDraft {
     pub node: Option<NodeId>,
 }
 
-/// Creates agents of one fleet.
+/// Creates agents of one fleet, and places them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreateAgents {
     /// Fleet of the agents.

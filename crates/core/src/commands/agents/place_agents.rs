@@ -15,7 +15,7 @@ use crate::{
     state::State,
 };
 
-/// Places waiting agents.
+/// Places agents that wait for a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlaceAgents {
     /// Agents with the nodes that the leader chose for them.

@@ -17,7 +17,7 @@ use crate::{
     state::State,
 };
 
-/// Reports another program on an agent's ports.
+/// Blocks ports that another program listens on, and gives their agent other ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuarantinePorts {
     /// Agent that cannot use its ports.

@@ -11,7 +11,7 @@ use crate::{
     state::State,
 };
 
-/// Releases quarantined ports.
+/// Releases blocked ports that nothing uses any more.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReleasePorts {
     /// The node.

@@ -14,7 +14,7 @@ use crate::{
     state::State,
 };
 
-/// Reports a second live copy of an agent's session.
+/// Records that an agent logged another live copy of its session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReportDoubleRun {
     /// The agent.

@@ -13,7 +13,7 @@ use crate::{
     state::State,
 };
 
-/// Reports parked agents.
+/// Records that hosts have parked agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReportParked {
     /// Node that reports.

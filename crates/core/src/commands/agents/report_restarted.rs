@@ -12,7 +12,7 @@ use crate::{
     state::State,
 };
 
-/// Reports restarted agents.
+/// Records that hosts restart agents after an exit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReportRestarted {
     /// Node that reports.

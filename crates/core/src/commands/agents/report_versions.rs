@@ -18,7 +18,7 @@ use crate::{
 /// Installed runtimes, each with its versions, the newest first.
 pub type InstalledRuntimes = BTreeMap<RuntimeName, Vec<String>>;
 
-/// Reports versions of runtimes.
+/// Records which versions of runtimes a node has, and which ones its agents run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReportVersions {
     /// Node that reports.

@@ -9,7 +9,7 @@ use crate::{
     state::State,
 };
 
-/// Restarts an agent.
+/// Restarts an agent on its node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestartAgent {
     /// The agent.

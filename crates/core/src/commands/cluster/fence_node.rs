@@ -18,7 +18,7 @@ use crate::{
     state::{State, recovery::Certainty},
 };
 
-/// Fences a node.
+/// Ends a node's epoch and places its agents elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FenceNode {
     /// The node.

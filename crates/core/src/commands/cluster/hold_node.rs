@@ -14,7 +14,7 @@ use crate::{
     state::State,
 };
 
-/// Changes the hold of a node.
+/// Gives a node long leases for a time, or ends them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HoldNode {
     /// The node.

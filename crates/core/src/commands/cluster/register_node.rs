@@ -23,7 +23,7 @@ use crate::{
     state::{State, recovery::Certainty},
 };
 
-/// Registers a node.
+/// Gives a node a lease under a new epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegisterNode {
     /// The node.

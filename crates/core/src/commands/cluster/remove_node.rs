@@ -11,7 +11,7 @@ use crate::{
     state::{State, placing, quorum},
 };
 
-/// Removes a node.
+/// Forgets a node for good.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoveNode {
     /// The node.

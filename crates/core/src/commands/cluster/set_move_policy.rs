@@ -7,7 +7,7 @@ use crate::{
     state::State,
 };
 
-/// Sets the failover policy.
+/// Sets the policy for the failover of agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetMovePolicy {
     /// The new policy.

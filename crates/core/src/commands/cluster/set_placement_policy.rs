@@ -9,7 +9,7 @@ use crate::{
     state::State,
 };
 
-/// Sets the placement policy.
+/// Sets the policy for the placement of agents and the number of voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetPlacementPolicy {
     /// The new policy.

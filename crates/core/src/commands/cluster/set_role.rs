@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// Changes the role of a node.
+/// Gives a node a vote, or takes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetRole {
     /// The node.

@@ -37,7 +37,7 @@ pub enum ChangeStep {
     Undo,
 }
 
-/// Steers a change of a fleet.
+/// Stops, resumes, ends or undoes the change of a fleet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SteerChange {
     /// The fleet.
