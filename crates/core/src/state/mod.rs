@@ -1,6 +1,6 @@
 //! Holds all records, and changes them so that records and index always agree.
 //!
-//! `tables.rs` lists the kinds of records, and `table.rs` notes which records have changed.
+//! `tables.rs` lists the tables of records, and `table.rs` notes which records have changed.
 //! `visits.rs` counts the records that readers visit.
 //! `placing.rs` decides how an agent gets and loses its placement; read it next. `quorum.rs`
 //! decides whether enough nodes vote, `quarantine.rs` which ports agents cannot have, `events.rs`
