@@ -14,12 +14,10 @@ mod rollouts;
 mod tasks;
 
 pub use agents::{
-    agent::{
-        Agent, AgentSpec, Desired, Evidence, Home, Idle, Lifecycle, Network, PendingReason,
-        Placement, Predecessor,
-    },
+    agent::{Agent, Desired, Evidence, Home, Lifecycle, PendingReason, Placement, Predecessor},
     fleet::{Fleet, Wants},
     setup::{Build, Setup},
+    spec::{AgentSpec, Idle, Network},
     troubles::{Crashes, Failure, KeeperSetback, Search, Symptom, Troubles},
 };
 pub(crate) use cluster::event::EventGroup;

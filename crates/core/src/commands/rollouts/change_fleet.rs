@@ -118,7 +118,8 @@ pub(crate) fn check(state: &State, op: &ChangeFleet) -> Result<(), Rejection> {
             return Err(Rejection::DefinitionChanged(id));
         }
         let fixed = agent.spec.differences(spec).find(|(_, cost)| *cost == FieldCost::Fixed);
-        if let Some((field, _)) = fixed {
+        if let Some((part, _)) = fixed {
+            let field: &str = part.trim_start_matches("spec.");
             return Err(Rejection::FieldFixed { agent: id, field });
         }
         let mut spec = spec.clone();

@@ -3,4 +3,5 @@
 pub(super) mod agent;
 pub(super) mod fleet;
 pub(super) mod setup;
+pub(super) mod spec;
 pub(super) mod troubles;

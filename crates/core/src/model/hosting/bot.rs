@@ -4,10 +4,7 @@ use alloc::{string::String, vec::Vec};
 
 use fleet_types::{RouteName, SecretName};
 
-use crate::{
-    model::AgentSpec,
-    rules::{RULES_OF_GROUPS, RULES_OF_SANDBOXES, needed_if},
-};
+use crate::model::AgentSpec;
 
 /// Settings that are the same for every gateway. Runtime definitions map them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -204,16 +201,6 @@ impl Bot {
 }
 
 impl AgentSpec {
-    /// Returns the oldest version of the apply rules that can store this specification.
-    pub fn min_rules(&self) -> u32 {
-        let has_groups: bool = self.bot.as_deref().is_some_and(Bot::has_groups);
-        needed_if(has_groups, RULES_OF_GROUPS)
-            .max(needed_if(!self.host_names.is_empty(), crate::rules::RULES_OF_HOST_NAMES))
-            .max(needed_if(self.has_sandbox(), RULES_OF_SANDBOXES))
-            .max(needed_if(self.build.is_some(), crate::rules::RULES_OF_BUILDS))
-            .max(self.wants.home.min_rules())
-    }
-
     /// Returns whether each conversation of the agent's bot has a sandbox.
     pub fn has_sandbox(&self) -> bool {
         self.bot.iter().flat_map(|bot| &bot.allow).any(|it| it == "sandbox")

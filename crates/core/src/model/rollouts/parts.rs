@@ -7,7 +7,7 @@
 use alloc::{boxed::Box, collections::BTreeMap, format, string::String, vec::Vec};
 use core::fmt::Display;
 
-use fleet_types::{Labels, ResourceLimits, SecretName};
+use fleet_types::{Labels, SecretName};
 
 use crate::model::{AgentSpec, Models, Quota, Shared, Wants};
 
@@ -77,7 +77,12 @@ pub struct Chooser<'a>(&'a mut dyn FnMut(&str) -> bool);
 
 impl Chooser<'_> {
     /// Offers a field as one part.
-    fn field<T: Clone + PartialEq>(&mut self, name: &str, own: &mut T, other: &T) {
+    pub(in crate::model) fn whole<T: Clone + PartialEq>(
+        &mut self,
+        name: &str,
+        own: &mut T,
+        other: &T,
+    ) {
         if own != other && (self.0)(name) {
             own.clone_from(other);
         }
@@ -103,7 +108,7 @@ impl Chooser<'_> {
     }
 
     /// Offers each key of a sorted list of pairs as a part.
-    fn pairs<V: Clone + PartialEq>(
+    pub(in crate::model) fn pairs<V: Clone + PartialEq>(
         &mut self,
         name: &str,
         own: &mut Box<[(String, V)]>,
@@ -117,9 +122,12 @@ impl Chooser<'_> {
     }
 
     /// Offers each name of a sorted list as a part.
-    fn names(&mut self, name: &str, own: &mut Vec<SecretName>, other: &[SecretName]) {
+    pub(in crate::model) fn names<L>(&mut self, name: &str, own: &mut L, other: &[SecretName])
+    where
+        L: AsRef<[SecretName]> + FromIterator<SecretName>,
+    {
         let as_map = |names: &[SecretName]| names.iter().map(|name| (name.clone(), ())).collect();
-        let mut map = as_map(own);
+        let mut map = as_map(own.as_ref());
         self.map(name, &mut map, &as_map(other));
         *own = map.into_keys().collect();
     }
@@ -138,12 +146,15 @@ pub trait Parts: Clone {
             false
         };
         self.clone().offer(other, &mut Chooser(&mut note));
+        // Several fields can form one part.
+        names.dedup();
         names
     }
 
-    /// Returns this definition with the chosen parts of `other`.
+    /// Returns this definition with the chosen parts of `other`. `is_chosen` is asked once for each
+    /// field of a part.
     #[must_use]
-    fn with(&self, other: &Self, mut is_chosen: impl FnMut(&str) -> bool) -> Self {
+    fn with(&self, other: &Self, mut is_chosen: impl Fn(&str) -> bool) -> Self {
         let mut mixed = self.clone();
         mixed.offer(other, &mut Chooser(&mut is_chosen));
         mixed
@@ -151,136 +162,15 @@ pub trait Parts: Clone {
 }
 
 // The patterns below have no `..`, so that a new field does not compile until it is offered.
-impl Parts for AgentSpec {
-    #[deny(unused_variables, reason = "each field needs a row")]
-    fn offer(&mut self, other: &Self, chooser: &mut Chooser<'_>) {
-        let Self {
-            runtime,
-            config,
-            command,
-            environment,
-            secret_environment,
-            secrets,
-            files,
-            shared,
-            public_paths,
-            stored_paths,
-            limit_senders,
-            public_sockets,
-            host_names,
-            open_ports,
-            ports,
-            labels,
-            limits,
-            class,
-            priority,
-            wants,
-            model,
-            tokens_per_day,
-            quota,
-            network,
-            allowed_hosts,
-            idle,
-            idle_after_seconds,
-            description,
-            bot,
-            setup,
-            build,
-        } = self;
-        chooser.field("spec.runtime", runtime, &other.runtime);
-        chooser.field("spec.class", class, &other.class);
-        chooser.field("spec.ports", ports, &other.ports);
-        chooser.field("spec.config_json", config, &other.config);
-        chooser.field("spec.command", command, &other.command);
-        chooser.pairs("spec.environment", environment, &other.environment);
-        chooser.pairs("spec.secret_environment", secret_environment, &other.secret_environment);
-        let mut names = secrets.to_vec();
-        chooser.names("spec.secrets", &mut names, &other.secrets);
-        *secrets = names.into();
-        chooser.field("spec.files", files, &other.files);
-        offer_shared(shared, &other.shared, chooser);
-        chooser.pairs("spec.public_paths", public_paths, &other.public_paths);
-        chooser.field("spec.stored_paths", stored_paths, &other.stored_paths);
-        chooser.field("spec.limit_senders", limit_senders, &other.limit_senders);
-        chooser.pairs("spec.public_sockets", public_sockets, &other.public_sockets);
-        chooser.field("spec.host_names", host_names, &other.host_names);
-        chooser.field("spec.open_ports", open_ports, &other.open_ports);
-        offer_limits(limits, &other.limits, chooser);
-        // Labels are one part, because a mixture of two sets could exceed their limit.
-        chooser.field("spec.labels", labels, &other.labels);
-        chooser.field("spec.priority", priority, &other.priority);
-        offer_wants(wants, &other.wants, chooser);
-        chooser.field("spec.model", model, &other.model);
-        chooser.field("spec.tokens_per_day", tokens_per_day, &other.tokens_per_day);
-        offer_quota("spec", quota, &other.quota, chooser);
-        // Network and hosts are one part, because a list limits nothing beside an open network.
-        let mut reach = (*network, allowed_hosts.take());
-        chooser.field("spec.network", &mut reach, &(other.network, other.allowed_hosts.clone()));
-        (*network, *allowed_hosts) = reach;
-        // The idle time belongs to its treatment, because only a stop has one.
-        let mut rest = (*idle, *idle_after_seconds);
-        chooser.field("spec.idle", &mut rest, &(other.idle, other.idle_after_seconds));
-        (*idle, *idle_after_seconds) = rest;
-        chooser.field("spec.description", description, &other.description);
-        // A bot is one part, because its audience and its channels must fit together.
-        chooser.field("spec.bot", bot, &other.bot);
-        chooser.field("spec.setup", setup, &other.setup);
-        chooser.field("spec.build", build, &other.build);
-    }
-}
-
-/// A fleet and its agents have these parts under the same names. The fleet records their owners.
-#[deny(unused_variables, reason = "each field needs a row")]
-fn offer_shared(own: &mut Shared, other: &Shared, chooser: &mut Chooser<'_>) {
-    let Shared { files, environment } = own;
-    chooser.field("fleet.files", files, &other.files);
-    chooser.field("fleet.environment", environment, &other.environment);
-}
-
-#[deny(unused_variables, reason = "each field needs a row")]
-fn offer_limits(own: &mut ResourceLimits, other: &ResourceLimits, chooser: &mut Chooser<'_>) {
-    let ResourceLimits { memory_bytes, cpu_millis, processes, open_files, home_bytes, log_bytes } =
-        own;
-    chooser.field("spec.limits.memory_bytes", memory_bytes, &other.memory_bytes);
-    chooser.field("spec.limits.cpu_millis", cpu_millis, &other.cpu_millis);
-    chooser.field("spec.limits.processes", processes, &other.processes);
-    chooser.field("spec.limits.open_files", open_files, &other.open_files);
-    chooser.field("spec.limits.home_bytes", home_bytes, &other.home_bytes);
-    chooser.field("spec.limits.log_bytes", log_bytes, &other.log_bytes);
-}
-
-#[deny(unused_variables, reason = "each field needs a row")]
-fn offer_wants(own: &mut Wants, other: &Wants, chooser: &mut Chooser<'_>) {
-    let Wants { requests, node_labels, runtime_version, version, distinct_nodes, spread_by, home } =
-        own;
-    chooser.field("spec.requests", requests, &other.requests);
-    chooser.field("spec.node_labels", node_labels, &other.node_labels);
-    chooser.field("spec.runtime_version", runtime_version, &other.runtime_version);
-    chooser.field("spec.apart", distinct_nodes, &other.distinct_nodes);
-    chooser.field("spec.spread_by", spread_by, &other.spread_by);
-    chooser.field("spec.home", home, &other.home);
-    chooser.field("spec.version", version, &other.version);
-}
-
-fn offer_quota(owner: &str, own: &mut Quota, other: &Quota, chooser: &mut Chooser<'_>) {
-    if own == other {
-        return;
-    }
-    let Quota { tokens_per_month, cost_per_day, cost_per_month, calls_per_minute } = own;
-    chooser.field(&format!("{owner}.tokens_per_month"), tokens_per_month, &other.tokens_per_month);
-    chooser.field(&format!("{owner}.cost_per_day"), cost_per_day, &other.cost_per_day);
-    chooser.field(&format!("{owner}.cost_per_month"), cost_per_month, &other.cost_per_month);
-    chooser.field(&format!("{owner}.calls_per_minute"), calls_per_minute, &other.calls_per_minute);
-}
-
+// `spec_fields.rs` implements the trait for the specification of an agent.
 impl Parts for Settings {
     #[deny(unused_variables, reason = "each field needs a row")]
     fn offer(&mut self, other: &Self, chooser: &mut Chooser<'_>) {
         let Self { config, secrets, secret_values, restart } = self;
-        chooser.field("fleet.config_json", config, &other.config);
+        chooser.whole("fleet.config_json", config, &other.config);
         chooser.names("fleet.secrets", secrets, &other.secrets);
         chooser.map(SECRET_VALUES, secret_values, &other.secret_values);
-        chooser.field(RESTART_PART, restart, &other.restart);
+        chooser.whole(RESTART_PART, restart, &other.restart);
     }
 }
 
@@ -301,30 +191,41 @@ impl Parts for FleetSpec {
             currency,
             contact,
         } = models;
+        let Shared { files, environment } = shared;
         settings.offer(&other.settings, chooser);
-        offer_shared(shared, &other.shared, chooser);
-        chooser.field("fleet.labels", labels, &other.labels);
-        chooser.field("fleet.wants", wants, &other.wants);
-        chooser.field("fleet.ports", ports, &other.ports);
-        chooser.field("fleet.priority", priority, &other.priority);
-        chooser.field("fleet.bounds", bounds, &other.models.bounds);
+        chooser.whole("fleet.files", files, &other.shared.files);
+        chooser.whole("fleet.environment", environment, &other.shared.environment);
+        chooser.whole("fleet.labels", labels, &other.labels);
+        chooser.whole("fleet.wants", wants, &other.wants);
+        chooser.whole("fleet.ports", ports, &other.ports);
+        chooser.whole("fleet.priority", priority, &other.priority);
+        chooser.whole("fleet.bounds", bounds, &other.models.bounds);
         let theirs = &other.models.defaults;
         let mut reach = (defaults.network, defaults.states_all, defaults.allowed_hosts.take());
         let their_reach = (theirs.network, theirs.states_all, theirs.allowed_hosts.clone());
-        chooser.field("fleet.network", &mut reach, &their_reach);
+        chooser.whole("fleet.network", &mut reach, &their_reach);
         (defaults.network, defaults.states_all, defaults.allowed_hosts) = reach;
-        chooser.field("fleet.limits", &mut defaults.limits, &other.models.defaults.limits);
+        chooser.whole("fleet.limits", &mut defaults.limits, &other.models.defaults.limits);
         chooser.map("fleet.models", routes, &other.models.routes);
-        chooser.field("fleet.tokens_per_day", tokens_per_day, &other.models.tokens_per_day);
-        offer_quota("fleet", quota, &other.models.quota, chooser);
+        chooser.whole("fleet.tokens_per_day", tokens_per_day, &other.models.tokens_per_day);
+        offer_quota(quota, &other.models.quota, chooser);
         chooser.map("fleet.prices", &mut prices.0, &other.models.prices.0);
-        chooser.field("fleet.callers", callers, &other.models.callers);
-        chooser.field("fleet.chat_repeats", repeats_chats, &other.models.repeats_chats);
+        chooser.whole("fleet.callers", callers, &other.models.callers);
+        chooser.whole("fleet.chat_repeats", repeats_chats, &other.models.repeats_chats);
         let ignores_chats: &bool = &other.models.trials_ignore_chats;
-        chooser.field("fleet.trials_ignore_chats", trials_ignore_chats, ignores_chats);
-        chooser.field("fleet.currency", currency, &other.models.currency);
-        chooser.field("fleet.contact", contact, &other.models.contact);
+        chooser.whole("fleet.trials_ignore_chats", trials_ignore_chats, ignores_chats);
+        chooser.whole("fleet.currency", currency, &other.models.currency);
+        chooser.whole("fleet.contact", contact, &other.models.contact);
     }
+}
+
+#[deny(unused_variables, reason = "each field needs a row")]
+fn offer_quota(own: &mut Quota, other: &Quota, chooser: &mut Chooser<'_>) {
+    let Quota { tokens_per_month, cost_per_day, cost_per_month, calls_per_minute } = own;
+    chooser.whole("fleet.tokens_per_month", tokens_per_month, &other.tokens_per_month);
+    chooser.whole("fleet.cost_per_day", cost_per_day, &other.cost_per_day);
+    chooser.whole("fleet.cost_per_month", cost_per_month, &other.cost_per_month);
+    chooser.whole("fleet.calls_per_minute", calls_per_minute, &other.calls_per_minute);
 }
 
 /// Returns the field that contains a part, such as `spec.environment` for `spec.environment.TZ`.
@@ -350,8 +251,7 @@ pub(crate) fn secret_of(part: &str) -> Option<SecretName> {
 /// Returns whether a part can be the reason why a change has failed. Only a new value of such a
 /// part corrects the change.
 pub(crate) fn may_fail(part: &str) -> bool {
-    const HARMLESS: &[&str] = &[
-        "spec.description",
+    const HARMLESS_IN_FLEET: &[&str] = &[
         "fleet.callers",
         "fleet.chat_repeats",
         "fleet.trials_ignore_chats",
@@ -360,32 +260,20 @@ pub(crate) fn may_fail(part: &str) -> bool {
         "fleet.bounds",
         "fleet.network",
         "fleet.limits",
-        "spec.tokens_per_day",
         "fleet.models",
         "fleet.tokens_per_day",
         "fleet.prices",
-        "spec.tokens_per_month",
-        "spec.cost_per_day",
-        "spec.cost_per_month",
-        "spec.calls_per_minute",
         "fleet.tokens_per_month",
         "fleet.cost_per_day",
         "fleet.cost_per_month",
         "fleet.calls_per_minute",
-        "spec.labels",
-        "spec.priority",
-        "spec.public_paths",
-        "spec.stored_paths",
-        "spec.limit_senders",
-        "spec.public_sockets",
-        "spec.host_names",
-        "spec.open_ports",
         "fleet.labels",
         "fleet.wants",
         "fleet.ports",
         "fleet.priority",
     ];
-    !HARMLESS.contains(&field_of(part))
+    let field: &str = field_of(part);
+    !HARMLESS_IN_FLEET.contains(&field) && !AgentSpec::is_harmless(field)
 }
 
 #[cfg(test)]

@@ -1,14 +1,15 @@
-//! The fields of an agent's specification, each with the cost of changing it.
+//! Compares and mixes specifications of agents, by the rows that `agents/spec.rs` lists.
 
-use self::FieldCost::{Fixed, Free, Reload, Restart};
-use crate::model::{AgentSpec, Wants};
+use crate::model::{AgentSpec, Chooser, Parts};
 
 /// Cost of a new value of one field, if the agent can stay on its node.
 ///
 /// The scheduler decides separately whether the node still suits the agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FieldCost {
-    /// The agent's process does not notice the change.
+    /// The agent's process does not notice the change, and no failure is blamed on the new value.
+    Harmless,
+    /// The agent's process does not notice the change, but the new value can make a change fail.
     Free,
     /// The agent must read its configuration again. That takes a restart, unless the runtime can
     /// apply the difference to a running agent.
@@ -18,6 +19,72 @@ pub(crate) enum FieldCost {
     /// The field cannot change. `apply` refuses a new value, so making an existing field fixed or
     /// changeable needs a new version of the apply rules.
     Fixed,
+}
+
+/// One field of an agent's specification.
+pub(in crate::model) struct Field {
+    /// Name of the field's part. Adjacent fields with the same name change together.
+    pub(in crate::model) part: &'static str,
+    /// Usual cost of a new value.
+    pub(in crate::model) cost: FieldCost,
+    /// Returns the cost of the step from the first specification to the second; none if the field
+    /// is equal in both.
+    pub(in crate::model) compare: fn(&AgentSpec, &AgentSpec) -> Option<FieldCost>,
+    /// Does the work of [`Parts::offer`] for this field.
+    pub(in crate::model) offer: fn(&mut AgentSpec, &AgentSpec, &mut Chooser<'_>),
+}
+
+/// Makes each row a [`Field`] of `AgentSpec::FIELDS`. A field does not compile until it has a row.
+///
+/// A row reads `field => method(part, cost)`. The method of [`Chooser`] says whether the field is
+/// one part or has a part for each key. `but COST if FUNCTION` gives some steps another cost.
+/// `field: Type { rows }` lists the fields of a struct.
+macro_rules! fields {
+    (@row $($path:ident).+ => $method:ident(
+        $part:literal, $cost:ident $(, but $other_cost:ident if $applies:ident)?
+    )) => {{
+        use $crate::model::rollouts::spec_fields::{Field, FieldCost};
+        Field {
+            part: $part,
+            cost: FieldCost::$cost,
+            compare: |old, new| match old.$($path).+ == new.$($path).+ {
+                true => None,
+                $(false if $applies(old, new) => Some(FieldCost::$other_cost),)?
+                false => Some(FieldCost::$cost),
+            },
+            offer: |own, other, chooser| {
+                chooser.$method($part, &mut own.$($path).+, &other.$($path).+);
+            },
+        }
+    }};
+    ($(
+        $field:ident
+        $(=> $method:ident $row:tt)?
+        $(: $struct:ident { $($inner:ident => $inner_method:ident $inner_row:tt,)+ })?,
+    )+) => {
+        impl AgentSpec {
+            pub(in crate::model) const FIELDS: &[$crate::model::rollouts::spec_fields::Field] = &[$(
+                $(fields!(@row $field => $method $row),)?
+                $($(fields!(@row $field.$inner => $inner_method $inner_row),)+)?
+            )+];
+        }
+
+        // These patterns have no `..`, so the compiler names each field that lacks a row.
+        const _: fn(&AgentSpec) = |spec| {
+            let AgentSpec { $($field: _),+ } = spec;
+            $($(let $struct { $($inner: _),+ } = spec.$field;)?)+
+        };
+    };
+}
+
+pub(in crate::model) use fields;
+
+impl Parts for AgentSpec {
+    fn offer(&mut self, other: &Self, chooser: &mut Chooser<'_>) {
+        for field in Self::FIELDS {
+            (field.offer)(self, other, chooser);
+        }
+    }
 }
 
 impl AgentSpec {
@@ -31,115 +98,26 @@ impl AgentSpec {
         self.differs_at(new, FieldCost::Reload) || self.differs_at(new, FieldCost::Restart)
     }
 
-    /// Returns the API name and the cost of each field that has another value in `new`.
-    #[deny(unused_variables, reason = "each field needs a row")]
-    #[expect(clippy::too_many_lines, reason = "one row a field")]
+    /// Returns the part and the cost of each field that has another value in `new`.
     pub(crate) fn differences(
         &self,
         new: &Self,
     ) -> impl Iterator<Item = (&'static str, FieldCost)> {
-        // These patterns have no `..`, so that a new field does not compile until it has a row.
-        let Self {
-            runtime,
-            config,
-            command,
-            environment,
-            secret_environment,
-            secrets,
-            files,
-            shared,
-            public_paths,
-            stored_paths,
-            limit_senders,
-            public_sockets,
-            host_names,
-            open_ports,
-            ports,
-            labels,
-            limits,
-            class,
-            priority,
-            wants,
-            model,
-            tokens_per_day,
-            quota,
-            network,
-            allowed_hosts,
-            idle,
-            idle_after_seconds,
-            description,
-            bot,
-            setup,
-            build,
-        } = self;
-        let Wants {
-            requests,
-            node_labels,
-            runtime_version,
-            version,
-            distinct_nodes,
-            spread_by,
-            home,
-        } = wants;
-        // A process gets the variables of the proxy at its start.
-        let of_hosts =
-            if allowed_hosts.is_some() == new.allowed_hosts.is_some() { Free } else { Restart };
-        let bots = bot.as_deref().zip(new.bot.as_deref());
-        // Persona and skills are inputs of a setup, which runs only before a start.
-        let is_edit: bool = setup.is_none() && bots.is_some_and(|(old, new)| old.runs_like(new));
-        let fields = [
-            ("runtime", Fixed, *runtime != new.runtime),
-            ("class", Fixed, *class != new.class),
-            ("ports", Fixed, *ports != new.ports),
-            ("config_json", Reload, *config != new.config),
-            ("command", Restart, *command != new.command),
-            ("environment", Restart, *environment != new.environment),
-            ("secret_environment", Restart, *secret_environment != new.secret_environment),
-            ("secrets", Reload, *secrets != new.secrets),
-            ("files", Restart, *files != new.files),
-            ("fleet.files", Restart, shared.files != new.shared.files),
-            ("fleet.environment", Restart, shared.environment != new.shared.environment),
-            ("public_paths", Free, *public_paths != new.public_paths),
-            ("stored_paths", Free, *stored_paths != new.stored_paths),
-            ("limit_senders", Free, *limit_senders != new.limit_senders),
-            ("public_sockets", Free, *public_sockets != new.public_sockets),
-            ("host_names", Free, *host_names != new.host_names),
-            ("open_ports", Free, *open_ports != new.open_ports),
-            ("limits", Restart, *limits != new.limits),
-            ("labels", Free, *labels != new.labels),
-            ("priority", Free, *priority != new.priority),
-            ("requests", Free, *requests != new.wants.requests),
-            ("node_labels", Free, *node_labels != new.wants.node_labels),
-            ("runtime_version", Free, *runtime_version != new.wants.runtime_version),
-            ("apart", Free, *distinct_nodes != new.wants.distinct_nodes),
-            ("spread_by", Free, *spread_by != new.wants.spread_by),
-            ("home", Free, *home != new.wants.home),
-            ("version", Restart, *version != new.wants.version),
-            ("model", Restart, *model != new.model),
-            ("tokens_per_day", Free, *tokens_per_day != new.tokens_per_day),
-            ("tokens_per_month", Free, quota.tokens_per_month != new.quota.tokens_per_month),
-            ("cost_per_day", Free, quota.cost_per_day != new.quota.cost_per_day),
-            ("cost_per_month", Free, quota.cost_per_month != new.quota.cost_per_month),
-            ("calls_per_minute", Free, quota.calls_per_minute != new.quota.calls_per_minute),
-            ("network", Restart, *network != new.network),
-            ("allowed_hosts", of_hosts, *allowed_hosts != new.allowed_hosts),
-            ("idle", Restart, *idle != new.idle),
-            ("idle_after_seconds", Restart, *idle_after_seconds != new.idle_after_seconds),
-            ("description", Free, *description != new.description),
-            ("bot", if is_edit { Reload } else { Restart }, *bot != new.bot),
-            ("setup", Restart, *setup != new.setup),
-            ("build", Restart, *build != new.build),
-        ];
-        fields.into_iter().filter_map(|(name, cost, differs)| differs.then_some((name, cost)))
+        Self::FIELDS.iter().filter_map(|field| Some((field.part, (field.compare)(self, new)?)))
+    }
+
+    /// Returns whether the field with this name is [`FieldCost::Harmless`].
+    pub(super) fn is_harmless(name: &str) -> bool {
+        Self::FIELDS.iter().any(|field| field.part == name && field.cost == FieldCost::Harmless)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use fleet_types::{AgentClass, Labels};
+    use fleet_types::{AgentClass, HostList, Labels};
 
-    use super::*;
-    use crate::model::{Bot, BotTest, HomeMode, Setup};
+    use super::{FieldCost::*, *};
+    use crate::model::{Bot, BotTest, HomeMode, Network, Setup};
 
     type Edit = fn(&mut AgentSpec);
 
@@ -163,45 +141,45 @@ mod tests {
             tests: [BotTest::default()].into(),
             ..Bot::default()
         };
-        assert_eq!(cost(None, Some(edited.clone())), Some(("bot", Reload)));
+        assert_eq!(cost(None, Some(edited.clone())), Some(("spec.bot", Reload)));
         let setup = Setup { command: "make".into(), timeout_seconds: 0 };
-        assert_eq!(cost(Some(setup), Some(edited.clone())), Some(("bot", Restart)));
+        assert_eq!(cost(Some(setup), Some(edited.clone())), Some(("spec.bot", Restart)));
         let apologetic = Bot { apology: "Sorry.".into(), ..edited };
-        assert_eq!(cost(None, Some(apologetic)), Some(("bot", Restart)));
-        assert_eq!(cost(None, None), Some(("bot", Restart)));
+        assert_eq!(cost(None, Some(apologetic)), Some(("spec.bot", Restart)));
+        assert_eq!(cost(None, None), Some(("spec.bot", Restart)));
     }
 
     #[test]
     fn each_field_differs_alone_and_has_its_cost() {
         let edits: [(&str, FieldCost, Edit); 26] = [
-            ("runtime", Fixed, |it| it.runtime = "other".parse().unwrap()),
-            ("class", Fixed, |it| it.class = AgentClass::Pinned),
-            ("ports", Fixed, |it| it.ports = 2),
-            ("config_json", Reload, |it| it.config = "{}".into()),
-            ("command", Restart, |it| it.command.push("true".into())),
-            ("environment", Restart, |it| it.environment = [("A".into(), "b".into())].into()),
-            ("secret_environment", Restart, |it| {
+            ("spec.runtime", Fixed, |it| it.runtime = "other".parse().unwrap()),
+            ("spec.class", Fixed, |it| it.class = AgentClass::Pinned),
+            ("spec.ports", Fixed, |it| it.ports = 2),
+            ("spec.config_json", Reload, |it| it.config = "{}".into()),
+            ("spec.command", Restart, |it| it.command.push("true".into())),
+            ("spec.environment", Restart, |it| it.environment = [("A".into(), "b".into())].into()),
+            ("spec.secret_environment", Restart, |it| {
                 it.secret_environment = [("A".into(), "b".parse().unwrap())].into();
             }),
-            ("secrets", Reload, |it| it.secrets = ["b".parse().unwrap()].into()),
-            ("files", Restart, |it| it.files = "1".into()),
+            ("spec.secrets", Reload, |it| it.secrets = ["b".parse().unwrap()].into()),
+            ("spec.files", Restart, |it| it.files = "1".into()),
             ("fleet.files", Restart, |it| it.shared.files = "1".into()),
             ("fleet.environment", Restart, |it| it.shared.environment = "1".into()),
-            ("public_paths", Free, |it| it.public_paths = [("/in".into(), 0)].into()),
-            ("stored_paths", Free, |it| it.stored_paths = ["/in".into()].into()),
-            ("limit_senders", Free, |it| it.limit_senders = true),
-            ("public_sockets", Free, |it| it.public_sockets = [("/".into(), 0)].into()),
-            ("host_names", Free, |it| it.host_names = [("a.test".into(), 0)].into()),
-            ("limits", Restart, |it| it.limits.processes = 9),
-            ("labels", Free, |it| it.labels = labels()),
-            ("priority", Free, |it| it.priority = 1),
-            ("requests", Free, |it| it.wants.requests.cpu_millis = 1),
-            ("node_labels", Free, |it| it.wants.node_labels = labels()),
-            ("runtime_version", Free, |it| it.wants.runtime_version = "1".parse().ok()),
-            ("apart", Free, |it| it.wants.distinct_nodes = true),
-            ("spread_by", Free, |it| it.wants.spread_by = Some("rack".into())),
-            ("home", Free, |it| it.wants.home.mode = Some(HomeMode::Exact)),
-            ("version", Restart, |it| it.wants.version = "1.2.3".parse().ok()),
+            ("spec.public_paths", Harmless, |it| it.public_paths = [("/in".into(), 0)].into()),
+            ("spec.stored_paths", Harmless, |it| it.stored_paths = ["/in".into()].into()),
+            ("spec.limit_senders", Harmless, |it| it.limit_senders = true),
+            ("spec.public_sockets", Harmless, |it| it.public_sockets = [("/".into(), 0)].into()),
+            ("spec.host_names", Harmless, |it| it.host_names = [("a.test".into(), 0)].into()),
+            ("spec.limits.processes", Restart, |it| it.limits.processes = 9),
+            ("spec.labels", Harmless, |it| it.labels = labels()),
+            ("spec.priority", Harmless, |it| it.priority = 1),
+            ("spec.requests", Free, |it| it.wants.requests.cpu_millis = 1),
+            ("spec.node_labels", Free, |it| it.wants.node_labels = labels()),
+            ("spec.runtime_version", Free, |it| it.wants.runtime_version = "1".parse().ok()),
+            ("spec.apart", Free, |it| it.wants.distinct_nodes = true),
+            ("spec.spread_by", Free, |it| it.wants.spread_by = Some("rack".into())),
+            ("spec.home", Free, |it| it.wants.home.mode = Some(HomeMode::Exact)),
+            ("spec.version", Restart, |it| it.wants.version = "1.2.3".parse().ok()),
         ];
         let old = AgentSpec::new("exec".parse().unwrap(), 1);
         for (name, cost, edit) in edits {
@@ -209,5 +187,14 @@ mod tests {
             edit(&mut new);
             assert_eq!(old.differences(&new).collect::<Vec<_>>(), [(name, cost)]);
         }
+    }
+
+    #[test]
+    fn fields_of_one_part_are_named_once_and_change_together() {
+        let old = AgentSpec::new("exec".parse().unwrap(), 1);
+        let allowed_hosts = Some(HostList::default());
+        let new = AgentSpec { network: Network::Local, allowed_hosts, ..old.clone() };
+        assert_eq!(old.differing(&new), ["spec.network"]);
+        assert_eq!(old.with(&new, |part| part == "spec.network"), new);
     }
 }

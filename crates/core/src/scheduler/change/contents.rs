@@ -42,8 +42,8 @@ impl<'a> Contents<'a> {
     pub(super) fn needs_restart(&self, old: &AgentSpec, new: &AgentSpec) -> bool {
         let mut fields = old.differences(new).filter(|(_, cost)| *cost == FieldCost::Restart);
         fields.any(|(field, _)| match field {
-            "environment" | "fleet.environment" => !self.has_same_variables(old, new),
-            "files" | "fleet.files" => !self.has_same_files(old, new),
+            "spec.environment" | "fleet.environment" => !self.has_same_variables(old, new),
+            "spec.files" | "fleet.files" => !self.has_same_files(old, new),
             _ => true,
         })
     }
