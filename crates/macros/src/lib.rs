@@ -5,13 +5,30 @@
 //! generating the code. Without bounds, all methods share one proof.
 #![forbid(unsafe_code)]
 
+mod handler;
+
 use proc_macro::TokenStream;
 use quote::{ToTokens, quote};
-use syn::{Block, ImplItem, Item, ReturnType, Signature, TraitItem, Type, parse_quote};
+use syn::{Block, Expr, ImplItem, Item, ReturnType, Signature, Stmt, TraitItem, Type, parse_quote};
 
 /// Lets each `async` method of a trait or of its implementation return a boxed future.
 ///
 /// The future may borrow only from `self`, so all other arguments must be owned values.
+///
+/// In an implementation, a handler states only what it uses:
+///
+/// ```text
+/// async fn get_task(&self, caller: Caller, request: GetTaskRequest) -> Result<Task, Status>
+/// ```
+///
+/// - The last parameter is the message. Each parameter before the message comes from the function
+///   `of` of its type, as in `Caller::of(&request)?`.
+/// - A handler that needs the metadata or the peer takes `Request<Message>` as its only parameter.
+/// - A handler that passes on the response of another node returns `Result<Response<_>, Status>`,
+///   or an alias of that type.
+///
+/// The attribute cannot see a `return` inside a macro such as `select!`, so a message that is
+/// returned there does not compile.
 #[proc_macro_attribute]
 pub fn service(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     let mut item: Item = syn::parse_macro_input!(item);
@@ -26,6 +43,8 @@ pub fn service(_arguments: TokenStream, item: TokenStream) -> TokenStream {
         Item::Impl(implementation) => {
             for member in &mut implementation.items {
                 if let ImplItem::Fn(method) = member {
+                    handler::wrap_response(method);
+                    handler::unwrap_request(method);
                     box_future(&mut method.sig, Some(&mut method.block));
                 }
             }
@@ -55,6 +74,11 @@ fn box_future(signature: &mut Signature, body: Option<&mut Block>) {
             }
             #body
         }));
-        body.stmts = vec![syn::Stmt::Expr(syn::Expr::Verbatim(boxed), None)];
+        replace_body(body, boxed);
     }
+}
+
+/// Replaces the statements of a body, without the cost of parsing them again.
+fn replace_body(body: &mut Block, statements: impl ToTokens) {
+    body.stmts = vec![Stmt::Expr(Expr::Verbatim(statements.into_token_stream()), None)];
 }
