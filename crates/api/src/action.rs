@@ -30,7 +30,7 @@ use futures::{
     stream::{self, BoxStream, FuturesUnordered},
 };
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Request, Response, Status, transport::Channel};
+use tonic::{Code, Response, Status, transport::Channel};
 
 use crate::Api;
 
@@ -266,22 +266,22 @@ impl ActionService for Service {
 
     async fn list_actions(
         &self,
-        request: Request<ListActionsRequest>,
-    ) -> Result<Response<ListActionsResponse>, Status> {
-        let caller: Caller = Caller::of(&request)?;
-        let ListActionsRequest { parent, limit, since_time } = request.into_inner();
+        caller: Caller,
+        request: ListActionsRequest,
+    ) -> Result<ListActionsResponse, Status> {
+        let ListActionsRequest { parent, limit, since_time } = request;
         let mut reader: Reader = Reader::new(self.api.clone(), &caller, &parent, since_time)?;
         let WatchActionsResponse { actions, unasked_nodes, omits_older, .. } =
             reader.read(checked_limit(limit)?).await?;
-        Ok(Response::new(ListActionsResponse { actions, unasked_nodes, omits_older }))
+        Ok(ListActionsResponse { actions, unasked_nodes, omits_older })
     }
 
     async fn watch_actions(
         &self,
-        request: Request<WatchActionsRequest>,
-    ) -> Result<Response<Self::WatchActionsStream>, Status> {
-        let caller: Caller = Caller::of(&request)?;
-        let WatchActionsRequest { parent, limit, since_time, resume_token } = request.into_inner();
+        caller: Caller,
+        request: WatchActionsRequest,
+    ) -> Result<Self::WatchActionsStream, Status> {
+        let WatchActionsRequest { parent, limit, since_time, resume_token } = request;
         let mut reader: Reader = Reader::new(self.api.clone(), &caller, &parent, since_time)?;
         let mut limit: u32 = checked_limit(limit)?;
         if !resume_token.is_empty() {
@@ -300,7 +300,7 @@ impl ActionService for Service {
         let later = stream::try_unfold((reader, place), |(mut reader, place)| async move {
             Ok(Some((reader.next().await?, (reader, place))))
         });
-        Ok(Response::new(stream::iter([Ok(first)]).chain(later).boxed()))
+        Ok(stream::iter([Ok(first)]).chain(later).boxed())
     }
 }
 

@@ -14,7 +14,7 @@ use fleet_proto::{
     },
 };
 use fleet_types::FleetName;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::{Api, paging::Page};
 
@@ -62,9 +62,8 @@ fn is_by(caller: &str, name: &str) -> bool {
 impl AuditService for Api {
     async fn list_audit_entries(
         &self,
-        request: Request<ListAuditEntriesRequest>,
-    ) -> Result<Response<ListAuditEntriesResponse>, Status> {
-        let request = request.into_inner();
+        request: ListAuditEntriesRequest,
+    ) -> Result<ListAuditEntriesResponse, Status> {
         let list =
             ListAuditEntriesRequest { page_size: 0, page_token: String::new(), ..request.clone() };
         let mut page = Page::new(request.page_size, &request.page_token)?.tied_to(&list)?;
@@ -84,6 +83,6 @@ impl AuditService for Api {
         })
         .await?;
         let (entries, next_page_token) = page.finish(|entry| &entry.name);
-        Ok(Response::new(ListAuditEntriesResponse { entries, next_page_token }))
+        Ok(ListAuditEntriesResponse { entries, next_page_token })
     }
 }

@@ -21,7 +21,7 @@ use fleet_proto::{
 use fleet_runtime::clock;
 use fleet_types::{NodeId, Revision, limits};
 use prost::Message;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 use super::{
     Api, backup, idempotency,
@@ -246,31 +246,30 @@ impl Api {
 impl ClusterService for Api {
     async fn list_runtimes(
         &self,
-        _: Request<v1::ListRuntimesRequest>,
-    ) -> Result<Response<v1::ListRuntimesResponse>, Status> {
+        _: v1::ListRuntimesRequest,
+    ) -> Result<v1::ListRuntimesResponse, Status> {
         let all = self.runtimes.names().filter_map(|name| self.runtimes.get(name));
         let runtimes: Vec<v1::Runtime> = all.map(|definition| definition.outline()).collect();
-        Ok(Response::new(v1::ListRuntimesResponse { runtimes }))
+        Ok(v1::ListRuntimesResponse { runtimes })
     }
 
     async fn list_voters(
         &self,
-        _: Request<v1::ListVotersRequest>,
-    ) -> Result<Response<v1::ListVotersResponse>, Status> {
+        _: v1::ListVotersRequest,
+    ) -> Result<v1::ListVotersResponse, Status> {
         let voters = self.raft.status().voters;
         let api_addresses = self.raft.read(|state| {
             let nodes = voters.iter().filter_map(|id| state.nodes().get(id));
             nodes.map(|node| (node.name.to_string(), node.address.api.clone())).collect()
         });
-        Ok(Response::new(v1::ListVotersResponse { api_addresses }))
+        Ok(v1::ListVotersResponse { api_addresses })
     }
 
     async fn get_cluster_status(
         &self,
-        request: Request<GetClusterStatusRequest>,
-    ) -> Result<Response<GetClusterStatusResponse>, Status> {
-        let caller = Caller::of(&request)?;
-
+        caller: Caller,
+        _: GetClusterStatusRequest,
+    ) -> Result<GetClusterStatusResponse, Status> {
         self.linearize().await?;
         let counts = self.count_agents(caller.clone()).await;
         let mut status = self.raft.read(|state| self.status(state, counts, &caller));
@@ -281,39 +280,37 @@ impl ClusterService for Api {
             status.leader.clear();
             status.headroom.clear();
         }
-        Ok(Response::new(GetClusterStatusResponse { status: Some(status) }))
+        Ok(GetClusterStatusResponse { status: Some(status) })
     }
 
     async fn set_move_policy(
         &self,
-        request: Request<SetMovePolicyRequest>,
-    ) -> Result<Response<SetMovePolicyResponse>, Status> {
-        let request = request.into_inner();
+        request: SetMovePolicyRequest,
+    ) -> Result<SetMovePolicyResponse, Status> {
         let present = self.read(|state| state.cluster().map(|cluster| cluster.moves)).await?;
         let policy = parse(&request.move_policy.unwrap_or_default(), present.unwrap_or_default())?;
         let operation = Operation::SetMovePolicy(SetMovePolicy { policy });
         self.change(&request.request_id, &request, operation).await?;
         let now = self.raft.read(|state| state.cluster().map(|c| convert::move_policy(c.moves)));
-        Ok(Response::new(SetMovePolicyResponse { move_policy: now }))
+        Ok(SetMovePolicyResponse { move_policy: now })
     }
 
     async fn set_placement_policy(
         &self,
-        request: Request<SetPlacementPolicyRequest>,
-    ) -> Result<Response<SetPlacementPolicyResponse>, Status> {
-        let request = request.into_inner();
+        request: SetPlacementPolicyRequest,
+    ) -> Result<SetPlacementPolicyResponse, Status> {
         let policy = placement::parse_policy(request.placement_policy.clone().unwrap_or_default())?;
         let operation = Operation::SetPlacementPolicy(SetPlacementPolicy { policy });
         self.change(&request.request_id, &request, operation).await?;
         let now = self.raft.read(|state| placement::policy(state.placement_policy()));
-        Ok(Response::new(SetPlacementPolicyResponse { placement_policy: Some(now) }))
+        Ok(SetPlacementPolicyResponse { placement_policy: Some(now) })
     }
 
     async fn plan_rebalance(
         &self,
-        request: Request<PlanRebalanceRequest>,
-    ) -> Result<Response<PlanRebalanceResponse>, Status> {
-        let limit = moves_max(request.into_inner().moves_max)?;
+        request: PlanRebalanceRequest,
+    ) -> Result<PlanRebalanceResponse, Status> {
+        let limit = moves_max(request.moves_max)?;
         let planned = self.read(|state| {
             let plan = rebalance::plan(state, limit);
             PlanRebalanceResponse {
@@ -324,14 +321,13 @@ impl ClusterService for Api {
                 small_agents_difference_after: plan.small_imbalance,
             }
         });
-        Ok(Response::new(planned.await?))
+        planned.await
     }
 
     async fn start_rebalance(
         &self,
-        request: Request<StartRebalanceRequest>,
-    ) -> Result<Response<StartRebalanceResponse>, Status> {
-        let request = request.into_inner();
+        request: StartRebalanceRequest,
+    ) -> Result<StartRebalanceResponse, Status> {
         let limit = match request.moves_max {
             0 => {
                 self.check_free_moves(&request).await?;
@@ -365,7 +361,7 @@ impl ClusterService for Api {
             _ => moves.await.unwrap_or_default(),
         };
         let moves_waiting: u32 = convert::count(planned.saturating_sub(moves.len()));
-        Ok(Response::new(StartRebalanceResponse { moves, moves_waiting }))
+        Ok(StartRebalanceResponse { moves, moves_waiting })
     }
 }
 

@@ -11,7 +11,7 @@ use fleet_proto::{
     v1::{self, ListEventsRequest, ListEventsResponse, event_service_server::EventService},
 };
 use fleet_types::{AgentId, FleetName, NodeId};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 use super::{Api, node::find, paging::Page};
 
@@ -76,11 +76,9 @@ fn given<'a, T>(
 impl EventService for Api {
     async fn list_events(
         &self,
-        request: Request<ListEventsRequest>,
-    ) -> Result<Response<ListEventsResponse>, Status> {
-        let caller = Caller::of(&request)?;
-
-        let request = request.into_inner();
+        caller: Caller,
+        request: ListEventsRequest,
+    ) -> Result<ListEventsResponse, Status> {
         let list = ListEventsRequest { page_size: 0, page_token: String::new(), ..request.clone() };
         let mut page = Page::new(request.page_size, &request.page_token)?.tied_to(&list)?;
         let end = page.start(serial)?;
@@ -108,6 +106,6 @@ impl EventService for Api {
         });
         found.await??;
         let (events, next_page_token) = page.finish(|event| &event.name);
-        Ok(Response::new(ListEventsResponse { events, next_page_token }))
+        Ok(ListEventsResponse { events, next_page_token })
     }
 }

@@ -28,7 +28,7 @@ use fleet_proto::{
     },
 };
 use fleet_types::{FleetName, Labels, Revision, SecretName};
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::{Api, paging::Page, secret::parse_names, status::route_problems};
 
@@ -230,9 +230,8 @@ impl Api {
 impl FleetService for Api {
     async fn create_fleet(
         &self,
-        request: Request<CreateFleetRequest>,
-    ) -> Result<Response<CreateFleetResponse>, Status> {
-        let request = request.into_inner();
+        request: CreateFleetRequest,
+    ) -> Result<CreateFleetResponse, Status> {
         let id = &request.fleet_id;
         let name: FleetName =
             id.parse().map_err(|e| invalid_field("INVALID_NAME", "fleet_id", id, e))?;
@@ -250,14 +249,11 @@ impl FleetService for Api {
         };
         let fleet: Option<Fleet> = self.read(made).await?;
         let fleet = fleet.ok_or_else(|| from_rejection(&Rejection::FleetUnknown(name)))?;
-        Ok(Response::new(CreateFleetResponse { fleet: Some(fleet) }))
+        Ok(CreateFleetResponse { fleet: Some(fleet) })
     }
 
-    async fn get_fleet(
-        &self,
-        request: Request<GetFleetRequest>,
-    ) -> Result<Response<GetFleetResponse>, Status> {
-        let name = resource::parse_fleet("name", &request.into_inner().name)?;
+    async fn get_fleet(&self, request: GetFleetRequest) -> Result<GetFleetResponse, Status> {
+        let name = resource::parse_fleet("name", &request.name)?;
         let describe = |state: &State| {
             state.fleets().get(&name).map(|fleet| GetFleetResponse {
                 fleet: Some(convert::fleet(state, fleet)),
@@ -271,24 +267,19 @@ impl FleetService for Api {
             })
         };
         let found: Option<GetFleetResponse> = self.read(describe).await?;
-        found.map(Response::new).ok_or_else(|| from_rejection(&Rejection::FleetUnknown(name)))
+        found.ok_or_else(|| from_rejection(&Rejection::FleetUnknown(name)))
     }
 
-    async fn get_files(
-        &self,
-        request: Request<GetFilesRequest>,
-    ) -> Result<Response<GetFilesResponse>, Status> {
-        let files = Some(self.stored_files(request.into_inner()).await?);
-        Ok(Response::new(GetFilesResponse { files }))
+    async fn get_files(&self, request: GetFilesRequest) -> Result<GetFilesResponse, Status> {
+        let files = Some(self.stored_files(request).await?);
+        Ok(GetFilesResponse { files })
     }
 
     async fn list_fleets(
         &self,
-        request: Request<ListFleetsRequest>,
-    ) -> Result<Response<ListFleetsResponse>, Status> {
-        let caller = Caller::of(&request)?;
-
-        let request = request.into_inner();
+        caller: Caller,
+        request: ListFleetsRequest,
+    ) -> Result<ListFleetsResponse, Status> {
         let labels = convert::parse_labels("labels", request.labels)?;
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| resource::parse_fleet("page_token", name))?;
@@ -299,18 +290,17 @@ impl FleetService for Api {
         })
         .await?;
         let (fleets, next_page_token) = page.finish(|fleet| &fleet.name);
-        Ok(Response::new(ListFleetsResponse { fleets, next_page_token }))
+        Ok(ListFleetsResponse { fleets, next_page_token })
     }
 
     async fn delete_fleet(
         &self,
-        request: Request<DeleteFleetRequest>,
-    ) -> Result<Response<DeleteFleetResponse>, Status> {
-        let request = request.into_inner();
+        request: DeleteFleetRequest,
+    ) -> Result<DeleteFleetResponse, Status> {
         let fleet = resource::parse_fleet("name", &request.name)?;
         let operation = Operation::DeleteFleet(DeleteFleet { fleet: fleet.clone() });
         let done = revision_of(self.change(&request.request_id, &request, operation).await?);
-        Ok(Response::new(self.raft.read(|state| {
+        Ok(self.raft.read(|state| {
             match state.endings(&fleet).iter().rfind(|it| it.purge == 0 && it.revision == done) {
                 Some(ending) => DeleteFleetResponse {
                     grant_ids: Vec::new(),
@@ -321,14 +311,10 @@ impl FleetService for Api {
                 None if state.fleets().contains_key(&fleet) => DeleteFleetResponse::default(),
                 None => remains(state, &fleet),
             }
-        })))
+        }))
     }
 
-    async fn purge_fleet(
-        &self,
-        request: Request<PurgeFleetRequest>,
-    ) -> Result<Response<PurgeFleetResponse>, Status> {
-        let request: PurgeFleetRequest = request.into_inner();
+    async fn purge_fleet(&self, request: PurgeFleetRequest) -> Result<PurgeFleetResponse, Status> {
         let fleet: FleetName = resource::parse_fleet("name", &request.name)?;
         // Rules before version 14 note no ending, so only the first call can name the remains.
         let mut left: DeleteFleetResponse = DeleteFleetResponse::default();
@@ -351,6 +337,6 @@ impl FleetService for Api {
                 PurgeFleetResponse { grant_ids, secret_ids, ..result }
             }
         });
-        Ok(Response::new(result.await?))
+        result.await
     }
 }

@@ -28,7 +28,7 @@ use fleet_types::{
     limits::{GRANT_FLEETS_MAX, GRANT_TTL_S_MAX, NOTIFIER_URL_BYTES_MAX, PROVIDER_URLS_MAX},
 };
 use sha2::{Digest, Sha256};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 use super::{Api, domain::people, paging::Page};
 
@@ -211,9 +211,8 @@ fn parse(
 impl GrantService for Api {
     async fn create_grant(
         &self,
-        request: Request<CreateGrantRequest>,
-    ) -> Result<Response<CreateGrantResponse>, Status> {
-        let request = request.into_inner();
+        request: CreateGrantRequest,
+    ) -> Result<CreateGrantResponse, Status> {
         let again = resource::parse_request_id(&request.request_id)?;
         let secret_of = |key: &[u8; 32], id: &TokenId| match &again {
             Some(request) => grant_secret(key, request, id),
@@ -251,17 +250,17 @@ impl GrantService for Api {
         };
         let token = GrantToken { cluster: self.identity.cluster.clone(), name, secret }.reveal();
         let token = if grant.login.is_some() { String::new() } else { token };
-        Ok(Response::new(CreateGrantResponse { grant: Some(show(&grant)), token }))
+        Ok(CreateGrantResponse { grant: Some(show(&grant)), token })
     }
 
     async fn accept_invitation(
         &self,
-        request: Request<v1::AcceptInvitationRequest>,
-    ) -> Result<Response<v1::AcceptInvitationResponse>, Status> {
-        let Caller::Grant(invited) = Caller::of(&request)? else {
+        caller: Caller,
+        request: v1::AcceptInvitationRequest,
+    ) -> Result<v1::AcceptInvitationResponse, Status> {
+        let Caller::Grant(invited) = caller else {
             return Err(invalid("authorization", "", "send the invitation as the token"));
         };
-        let request = request.into_inner();
         let Grant { name, id, .. } = *invited;
         let secret: [u8; 32] = match resource::parse_request_id(&request.request_id)? {
             Some(again) => grant_secret(&self.secrets.sealing.current(), &again, &id),
@@ -276,15 +275,14 @@ impl GrantService for Api {
         let grant =
             grant.ok_or_else(|| from_rejection(&Rejection::InvitationUsed(name.clone())))?;
         let token = GrantToken { cluster: self.identity.cluster.clone(), name, secret }.reveal();
-        Ok(Response::new(v1::AcceptInvitationResponse { grant: Some(show(&grant)), token }))
+        Ok(v1::AcceptInvitationResponse { grant: Some(show(&grant)), token })
     }
 
     async fn list_grants(
         &self,
-        request: Request<ListGrantsRequest>,
-    ) -> Result<Response<ListGrantsResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        let request = request.into_inner();
+        caller: Caller,
+        request: ListGrantsRequest,
+    ) -> Result<ListGrantsResponse, Status> {
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| parse_name("page_token", name))?;
         let ended = self.read(|state| {
@@ -296,57 +294,55 @@ impl GrantService for Api {
         });
         let certificates_end_time = ended.await?.map(timestamp);
         let (grants, next_page_token) = page.finish(|grant| &grant.name);
-        Ok(Response::new(ListGrantsResponse { grants, next_page_token, certificates_end_time }))
+        Ok(ListGrantsResponse { grants, next_page_token, certificates_end_time })
     }
 
     async fn revoke_grant(
         &self,
-        request: Request<RevokeGrantRequest>,
-    ) -> Result<Response<RevokeGrantResponse>, Status> {
-        let request = request.into_inner();
+        request: RevokeGrantRequest,
+    ) -> Result<RevokeGrantResponse, Status> {
         let revoke = RevokeGrant { name: parse_name("name", &request.name)? };
         self.change(&request.request_id, &request, Operation::RevokeGrant(revoke)).await?;
-        Ok(Response::new(RevokeGrantResponse {}))
+        Ok(RevokeGrantResponse {})
     }
 
     async fn confirm_grant(
         &self,
-        request: Request<ConfirmGrantRequest>,
-    ) -> Result<Response<ConfirmGrantResponse>, Status> {
-        let request = request.into_inner();
+        request: ConfirmGrantRequest,
+    ) -> Result<ConfirmGrantResponse, Status> {
         let confirm = ConfirmGrant { name: parse_name("name", &request.name)? };
         self.change(&request.request_id, &request, Operation::ConfirmGrant(confirm)).await?;
-        Ok(Response::new(ConfirmGrantResponse {}))
+        Ok(ConfirmGrantResponse {})
     }
 
     async fn end_certificates(
         &self,
-        request: Request<EndCertificatesRequest>,
-    ) -> Result<Response<EndCertificatesResponse>, Status> {
+        caller: Caller,
+        request: EndCertificatesRequest,
+    ) -> Result<EndCertificatesResponse, Status> {
         self.read_to_commit(|_| ()).await?;
-        if Caller::of(&request)? == Caller::Certificate {
+        if caller == Caller::Certificate {
             let why = "this call would end the certificate that it uses: first run `fleet-cluster access \
                        grant NAME --role admin --save FILE`, then repeat this command with --context FILE";
             return Err(status(Code::FailedPrecondition, "GRANT_NEEDED", why, &[]));
         }
-        let request = request.into_inner();
         self.change(&request.request_id, &request, Operation::EndCertificates(EndCertificates))
             .await?;
-        Ok(Response::new(EndCertificatesResponse::default()))
+        Ok(EndCertificatesResponse::default())
     }
 
     async fn get_caller(
         &self,
-        request: Request<GetCallerRequest>,
-    ) -> Result<Response<GetCallerResponse>, Status> {
-        let caller = Caller::of(&request)?;
+        caller: Caller,
+        _: GetCallerRequest,
+    ) -> Result<GetCallerResponse, Status> {
         let grant = if let Caller::Grant(grant) = &caller { Some(show(grant)) } else { None };
-        Ok(Response::new(GetCallerResponse {
+        Ok(GetCallerResponse {
             caller: caller.name(),
             role: show_role(caller.role()),
             leader_rules: fleet_core::RULES,
             methods: caller.methods(),
             grant,
-        }))
+        })
     }
 }

@@ -28,7 +28,7 @@ use futures::{
     stream,
 };
 use tokio::sync::oneshot;
-use tonic::{Code, Request, Response, Status, Streaming, transport::Channel};
+use tonic::{Code, Status, Streaming, transport::Channel};
 
 use super::{Api, home_waits::HomeWait};
 
@@ -283,11 +283,8 @@ type Parts = Pin<Box<dyn Stream<Item = Result<ExportHomeResponse, Status>> + Sen
 
 #[fleet_proto::service]
 impl HomeService for Api {
-    async fn list_homes(
-        &self,
-        request: Request<ListHomesRequest>,
-    ) -> Result<Response<ListHomesResponse>, Status> {
-        let id = resource::parse_agent("name", &request.into_inner().name)?;
+    async fn list_homes(&self, request: ListHomesRequest) -> Result<ListHomesResponse, Status> {
+        let id = resource::parse_agent("name", &request.name)?;
         let hosts = self.read(|state| {
             let up = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
             let hosts: Vec<HostOf> = up.filter_map(|it| self.host_of(state, it.id)).collect();
@@ -315,14 +312,13 @@ impl HomeService for Api {
         }
         let age = |state: &HomeState| state.time.map_or(0, |time| -time.seconds);
         response.states.sort_by_key(|state| (!state.current, age(state)));
-        Ok(Response::new(response))
+        Ok(response)
     }
 
     async fn dismiss_loss(
         &self,
-        request: Request<v1::DismissLossRequest>,
-    ) -> Result<Response<v1::DismissLossResponse>, Status> {
-        let request = request.into_inner();
+        request: v1::DismissLossRequest,
+    ) -> Result<v1::DismissLossResponse, Status> {
         let id = resource::parse_agent("name", &request.name)?;
         let has_note = |it: &Agent| it.writes().loss.is_some() || it.writes().newer_on.is_some();
         let look = |state: &State| state.agent(&id).map(|it| (it.generation, has_note(it)));
@@ -332,14 +328,10 @@ impl HomeService for Api {
             NoteWrites { agents: vec![(id.clone(), generation)], note: WritesNote::Dismissed };
         self.change(&request.request_id, &request, Operation::NoteWrites(note)).await?;
         let dismissed = had_note && self.raft.read(look).is_some_and(|it| !it.1);
-        Ok(Response::new(v1::DismissLossResponse { dismissed }))
+        Ok(v1::DismissLossResponse { dismissed })
     }
 
-    async fn accept_home(
-        &self,
-        request: Request<AcceptHomeRequest>,
-    ) -> Result<Response<AcceptHomeResponse>, Status> {
-        let request = request.into_inner();
+    async fn accept_home(&self, request: AcceptHomeRequest) -> Result<AcceptHomeResponse, Status> {
         let agent = resource::parse_agent("name", &request.name)?;
         let consequence = self.read(|state| {
             let waiting = state.agent(&agent).filter(|agent| waits_for_home(agent));
@@ -350,17 +342,17 @@ impl HomeService for Api {
         let consequence = consequence.await?.unwrap_or_default();
         let operation = Operation::AcceptHome(AcceptHome { agent });
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(AcceptHomeResponse { consequence }))
+        Ok(AcceptHomeResponse { consequence })
     }
 
     async fn get_import_rules(
         &self,
-        request: Request<v1::GetImportRulesRequest>,
-    ) -> Result<Response<v1::GetImportRulesResponse>, Status> {
-        let runtime = request.into_inner().runtime;
+        request: v1::GetImportRulesRequest,
+    ) -> Result<v1::GetImportRulesResponse, Status> {
+        let runtime = request.runtime;
         let definition = runtime.parse().ok().and_then(|name| self.runtimes.get(&name));
         let rules = definition.and_then(|definition| definition.import_rules());
-        rules.map(Response::new).ok_or_else(|| {
+        rules.ok_or_else(|| {
             let why = format!(
                 "no runtime {runtime:.60} has rules for an import: create the agent, and use \
                  `agent home import`"
@@ -369,11 +361,7 @@ impl HomeService for Api {
         })
     }
 
-    async fn purge_home(
-        &self,
-        request: Request<PurgeHomeRequest>,
-    ) -> Result<Response<PurgeHomeResponse>, Status> {
-        let request = request.into_inner();
+    async fn purge_home(&self, request: PurgeHomeRequest) -> Result<PurgeHomeResponse, Status> {
         let id = resource::parse_agent("name", &request.name)?;
         let mut was_unknown = false;
         if !self.is_done(&request.request_id, &request).await? {
@@ -385,44 +373,43 @@ impl HomeService for Api {
             self.change(&request.request_id, &request, operation).await?;
         }
         let progress = self.read(|state| self.home_purge_progress(state, &id)).await?;
-        Ok(Response::new(PurgeHomeResponse { was_unknown, ..progress }))
+        Ok(PurgeHomeResponse { was_unknown, ..progress })
     }
 
     async fn replace_home(
         &self,
-        request: Request<v1::ReplaceHomeRequest>,
-    ) -> Result<Response<v1::ReplaceHomeResponse>, Status> {
-        self.begin_replacement(request.into_inner()).await?;
-        Ok(Response::new(v1::ReplaceHomeResponse {}))
+        request: v1::ReplaceHomeRequest,
+    ) -> Result<v1::ReplaceHomeResponse, Status> {
+        self.begin_replacement(request).await?;
+        Ok(v1::ReplaceHomeResponse {})
     }
 
     async fn upload_home(
         &self,
-        request: Request<Streaming<v1::UploadHomeRequest>>,
-    ) -> Result<Response<v1::UploadHomeResponse>, Status> {
-        let entries = self.begin_upload(request.into_inner()).await?;
-        Ok(Response::new(v1::UploadHomeResponse { entries }))
+        request: Streaming<v1::UploadHomeRequest>,
+    ) -> Result<v1::UploadHomeResponse, Status> {
+        let entries = self.begin_upload(request).await?;
+        Ok(v1::UploadHomeResponse { entries })
     }
 
     async fn list_home_files(
         &self,
-        request: Request<v1::ListHomeFilesRequest>,
-    ) -> Result<Response<v1::ListHomeFilesResponse>, Status> {
-        self.list_files_of_home(request.into_inner()).await.map(Response::new)
+        request: v1::ListHomeFilesRequest,
+    ) -> Result<v1::ListHomeFilesResponse, Status> {
+        self.list_files_of_home(request).await
     }
 
     async fn remove_home_files(
         &self,
-        request: Request<v1::RemoveHomeFilesRequest>,
-    ) -> Result<Response<v1::RemoveHomeFilesResponse>, Status> {
-        self.remove_files_of_home(request.into_inner()).await.map(Response::new)
+        request: v1::RemoveHomeFilesRequest,
+    ) -> Result<v1::RemoveHomeFilesResponse, Status> {
+        self.remove_files_of_home(request).await
     }
 
     async fn restore_home(
         &self,
-        request: Request<RestoreHomeRequest>,
-    ) -> Result<Response<RestoreHomeResponse>, Status> {
-        let request = request.into_inner();
+        request: RestoreHomeRequest,
+    ) -> Result<RestoreHomeResponse, Status> {
         let id = resource::parse_agent("name", &request.name)?;
         let from = self.node_id("node", &request.node).await?;
         let (agent, mut host) = self.placed(&id).await?;
@@ -430,16 +417,13 @@ impl HomeService for Api {
         let point = Point { name: replaced, ..Point::default() };
         let replaced =
             (!point.name.is_empty()).then(|| shown(host.node, &host.name, &point, false));
-        Ok(Response::new(RestoreHomeResponse { replaced }))
+        Ok(RestoreHomeResponse { replaced })
     }
 
     type ExportHomeStream = Parts;
 
-    async fn export_home(
-        &self,
-        request: Request<ExportHomeRequest>,
-    ) -> Result<Response<Parts>, Status> {
-        let id = resource::parse_agent("name", &request.into_inner().name)?;
+    async fn export_home(&self, request: ExportHomeRequest) -> Result<Parts, Status> {
+        let id = resource::parse_agent("name", &request.name)?;
         let (mut host, is_copy) = match self.read(|state| self.left_behind(state, &id)).await? {
             Some(found) => found,
             None => (self.placed(&id).await?.1, false),
@@ -448,14 +432,13 @@ impl HomeService for Api {
         let export = host::ExportHomeRequest { agent: Some(agent_key(&id)), point };
         let parts = host.client.export_home(export).await?.into_inner();
         let parts = parts.map(|part| part.map(|part| ExportHomeResponse { data: part.data }));
-        Ok(Response::new(Box::pin(parts)))
+        Ok(Box::pin(parts))
     }
 
     async fn import_home(
         &self,
-        request: Request<Streaming<ImportHomeRequest>>,
-    ) -> Result<Response<ImportHomeResponse>, Status> {
-        let mut parts = request.into_inner();
+        mut parts: Streaming<ImportHomeRequest>,
+    ) -> Result<ImportHomeResponse, Status> {
         let missing = || Status::invalid_argument("the first message must name the agent");
         let first = parts.message().await?.ok_or_else(missing)?;
         let id = resource::parse_agent("name", &first.name)?;
@@ -465,6 +448,6 @@ impl HomeService for Api {
         let point = Point { name: imported.replaced, ..Point::default() };
         let replaced =
             (!point.name.is_empty()).then(|| shown(host.node, &host.name, &point, false));
-        Ok(Response::new(ImportHomeResponse { entries: imported.entries, replaced }))
+        Ok(ImportHomeResponse { entries: imported.entries, replaced })
     }
 }

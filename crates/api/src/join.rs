@@ -22,7 +22,7 @@ use fleet_types::{HostPort, InvalidName, NodeName};
 use futures::future::join_all;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request, Status};
 
 use super::Api;
 
@@ -171,7 +171,7 @@ impl JoinService for Api {
     async fn check_join(
         &self,
         request: Request<CheckJoinRequest>,
-    ) -> Result<Response<CheckJoinResponse>, Status> {
+    ) -> Result<CheckJoinResponse, Status> {
         let is_from_elsewhere = is_from_elsewhere(&request);
         let request = request.into_inner();
         let checked = self.read(|state| check_token(state, &request)).await?;
@@ -190,13 +190,13 @@ impl JoinService for Api {
         let checks = join_all(voters.into_iter().map(|voter| self.check_from(voter, &addresses)));
         let voters = checks.await.into_iter().flatten().collect();
         let time = Some(convert::timestamp(clock::cluster_now()));
-        Ok(Response::new(CheckJoinResponse { voters, time }))
+        Ok(CheckJoinResponse { voters, time })
     }
 
     async fn join_cluster(
         &self,
         request: Request<JoinClusterRequest>,
-    ) -> Result<Response<JoinClusterResponse>, Status> {
+    ) -> Result<JoinClusterResponse, Status> {
         let is_from_elsewhere = is_from_elsewhere(&request);
         let request = request.into_inner();
         let admit = parse(&request)?;
@@ -237,7 +237,7 @@ impl JoinService for Api {
             (state.cluster().map(|c| c.profile).unwrap_or_default(), members.collect())
         });
         let voter_secrets = (role == Role::Voter).then(|| self.secrets.to_wire());
-        Ok(Response::new(JoinClusterResponse {
+        Ok(JoinClusterResponse {
             cluster_id: self.identity.cluster.to_string(),
             node_id: node.0,
             role: convert::role(role).into(),
@@ -246,6 +246,6 @@ impl JoinService for Api {
             profile: profile.to_string(),
             voter_secrets,
             members,
-        }))
+        })
     }
 }

@@ -27,7 +27,7 @@ use fleet_proto::{
 };
 use fleet_runtime::clock;
 use fleet_types::{Timestamp, limits::SCHEDULE_TEXT_BYTES_MAX};
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::{
     Api,
@@ -109,10 +109,9 @@ impl Api {
 impl ScheduleService for Api {
     async fn set_schedule(
         &self,
-        request: Request<v1::SetScheduleRequest>,
-    ) -> Result<Response<v1::SetScheduleResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        let mut request = request.into_inner();
+        caller: Caller,
+        mut request: v1::SetScheduleRequest,
+    ) -> Result<v1::SetScheduleResponse, Status> {
         let version = StatedVersion::parse(request.api_version)?;
         let stated = request.schedule.get_or_insert_default();
         let key = parse_name("schedule.name", &stated.name)?;
@@ -156,15 +155,14 @@ impl ScheduleService for Api {
             let key = super::idempotency(&request.request_id, &request)?;
             self.proposer.commit(key, bytes, Box::new(|_| Ok(Operation::SetSchedule(set)))).await?;
         }
-        Ok(Response::new(response))
+        Ok(response)
     }
 
     async fn list_schedules(
         &self,
-        request: Request<v1::ListSchedulesRequest>,
-    ) -> Result<Response<v1::ListSchedulesResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        let request = request.into_inner();
+        caller: Caller,
+        request: v1::ListSchedulesRequest,
+    ) -> Result<v1::ListSchedulesResponse, Status> {
         let fleet = parse_parent(&request.parent)?;
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| parse_name("page_token", name))?;
@@ -189,28 +187,26 @@ impl ScheduleService for Api {
         };
         self.read(fill).await??;
         let (schedules, next_page_token) = page.finish(|schedule| &schedule.name);
-        Ok(Response::new(v1::ListSchedulesResponse { schedules, next_page_token }))
+        Ok(v1::ListSchedulesResponse { schedules, next_page_token })
     }
 
     async fn pause_schedule(
         &self,
-        request: Request<v1::PauseScheduleRequest>,
-    ) -> Result<Response<v1::PauseScheduleResponse>, Status> {
-        let request = request.into_inner();
+        request: v1::PauseScheduleRequest,
+    ) -> Result<v1::PauseScheduleResponse, Status> {
         let schedule = parse_name("name", &request.name)?;
         let terms =
             self.read(|state| require(state, &schedule).map(|it| it.terms.clone())).await??;
         let next = request.resume.then(|| next_time(&terms)).transpose()?.map(|(_, next)| next);
         let pause = Operation::PauseSchedule(PauseSchedule { schedule, next });
         self.change(&request.request_id, &request, pause).await?;
-        Ok(Response::new(v1::PauseScheduleResponse {}))
+        Ok(v1::PauseScheduleResponse {})
     }
 
     async fn run_schedule(
         &self,
-        request: Request<v1::RunScheduleRequest>,
-    ) -> Result<Response<v1::RunScheduleResponse>, Status> {
-        let request = request.into_inner();
+        request: v1::RunScheduleRequest,
+    ) -> Result<v1::RunScheduleResponse, Status> {
         let name = parse_name("name", &request.name)?;
         let occasion = match resource::parse_request_id(&request.request_id)? {
             Some(id) => format!("for {id}"),
@@ -226,17 +222,16 @@ impl ScheduleService for Api {
         let task = resource::task(&submit.fleet, submit.id);
         let bytes = SMALL + submit.sealed.len() + submit.agents.len() * 64;
         self.proposer.commit(None, bytes, Box::new(|_| Ok(Operation::SubmitTasks(submit)))).await?;
-        Ok(Response::new(v1::RunScheduleResponse { task }))
+        Ok(v1::RunScheduleResponse { task })
     }
 
     async fn delete_schedule(
         &self,
-        request: Request<v1::DeleteScheduleRequest>,
-    ) -> Result<Response<v1::DeleteScheduleResponse>, Status> {
-        let request = request.into_inner();
+        request: v1::DeleteScheduleRequest,
+    ) -> Result<v1::DeleteScheduleResponse, Status> {
         let schedule = parse_name("name", &request.name)?;
         let delete = Operation::DeleteSchedule(DeleteSchedule { schedule });
         self.change(&request.request_id, &request, delete).await?;
-        Ok(Response::new(v1::DeleteScheduleResponse {}))
+        Ok(v1::DeleteScheduleResponse {})
     }
 }

@@ -32,7 +32,7 @@ use fleet_proto::{
     },
 };
 use fleet_types::{FleetName, RequestId, SecretName, limits::SECRET_BYTES_MAX};
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::{
     Api,
@@ -127,13 +127,9 @@ impl Api {
 
 #[fleet_proto::service]
 impl SecretService for Api {
-    async fn set_secret(
-        &self,
-        request: Request<SetSecretRequest>,
-    ) -> Result<Response<SetSecretResponse>, Status> {
-        let allow_refused_key: bool = request.get_ref().allow_refused_key;
-        let SetSecretRequest { name, value, request_id, trial_seconds, at_once, .. } =
-            request.into_inner();
+    async fn set_secret(&self, request: SetSecretRequest) -> Result<SetSecretResponse, Status> {
+        let allow_refused_key: bool = request.allow_refused_key;
+        let SetSecretRequest { name, value, request_id, trial_seconds, at_once, .. } = request;
         let (fleet, name) = resource::parse_secret("name", &name)?;
         check_value(&value)?;
         let root = self.secrets.agent_token_key;
@@ -193,16 +189,14 @@ impl SecretService for Api {
         if tried.route_trials.is_empty() {
             tried = self.try_key(&fleet, &name, None, began).await;
         }
-        Ok(Response::new(SetSecretResponse { secret, unchanged, ..tried }))
+        Ok(SetSecretResponse { secret, unchanged, ..tried })
     }
 
     async fn list_secrets(
         &self,
-        request: Request<ListSecretsRequest>,
-    ) -> Result<Response<ListSecretsResponse>, Status> {
-        let caller = Caller::of(&request)?;
-
-        let request = request.into_inner();
+        caller: Caller,
+        request: ListSecretsRequest,
+    ) -> Result<ListSecretsResponse, Status> {
         let fleet: Option<FleetName> = listed_fleet(&request.parent)?;
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| resource::parse_secret("page_token", name))?;
@@ -221,14 +215,13 @@ impl SecretService for Api {
         })
         .await?;
         let (secrets, next_page_token) = page.finish(|secret| &secret.name);
-        Ok(Response::new(ListSecretsResponse { secrets, next_page_token }))
+        Ok(ListSecretsResponse { secrets, next_page_token })
     }
 
     async fn replace_sealing_key(
         &self,
-        request: Request<ReplaceSealingKeyRequest>,
-    ) -> Result<Response<ReplaceSealingKeyResponse>, Status> {
-        let request: ReplaceSealingKeyRequest = request.into_inner();
+        request: ReplaceSealingKeyRequest,
+    ) -> Result<ReplaceSealingKeyResponse, Status> {
         let Self { raft, proposer, identity, secrets, .. } = self;
         let keyring: &Keyring = &secrets.sealing;
         let replacement: Replacement<'_> = Replacement { raft, proposer, identity, keyring };
@@ -251,7 +244,7 @@ impl SecretService for Api {
         // No other command shows an earlier code, and a restore needs the password.
         let is_code =
             |it: &String| keyring.all().iter().any(|key| RecoveryCode::of(key).reveal() == *it);
-        Ok(Response::new(ReplaceSealingKeyResponse {
+        Ok(ReplaceSealingKeyResponse {
             recovery_code: keyring.code().reveal(),
             values: tally.current,
             unreadable_values: tally.unreadable,
@@ -261,19 +254,18 @@ impl SecretService for Api {
                 .map(|it| it.password)
                 .filter(is_code)
                 .unwrap_or_default(),
-        }))
+        })
     }
 
     async fn delete_secret(
         &self,
-        request: Request<DeleteSecretRequest>,
-    ) -> Result<Response<DeleteSecretResponse>, Status> {
-        let request = request.into_inner();
+        request: DeleteSecretRequest,
+    ) -> Result<DeleteSecretResponse, Status> {
         let (fleet, name) = resource::parse_secret("name", &request.name)?;
         self.read_to_commit(|_| ()).await?;
         let operation = Operation::DeleteSecret(DeleteSecret { fleet, name });
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(DeleteSecretResponse {}))
+        Ok(DeleteSecretResponse {})
     }
 }
 

@@ -16,7 +16,7 @@ use fleet_proto::{
     host::{ShutDownRequest, ShutDownResponse, shutdown_service_server::ShutdownService},
 };
 use fleet_types::{Epoch, NodeId, Principal};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use super::Api;
 
@@ -74,7 +74,7 @@ impl ShutdownService for Api {
     async fn shut_down(
         &self,
         request: Request<ShutDownRequest>,
-    ) -> Result<Response<ShutDownResponse>, Status> {
+    ) -> Result<ShutDownResponse, Status> {
         let Some(Principal::Node(node)) = request.extensions().get::<Principal>().copied() else {
             return Err(Status::permission_denied("only nodes of the cluster may call this"));
         };
@@ -89,6 +89,6 @@ impl ShutdownService for Api {
                 nodes_awaited: count(self.finished_nodes.count_others(state)),
             }
         });
-        Ok(Response::new(response))
+        Ok(response)
     }
 }

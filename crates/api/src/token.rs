@@ -16,7 +16,7 @@ use fleet_proto::{
 };
 use fleet_types::TokenId;
 use sha2::{Digest, Sha256};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 use super::{Api, paging::Page};
 
@@ -45,9 +45,8 @@ fn ttl_ms(request: &CreateTokenRequest) -> Result<u64, Status> {
 impl TokenService for Api {
     async fn create_token(
         &self,
-        request: Request<CreateTokenRequest>,
-    ) -> Result<Response<CreateTokenResponse>, Status> {
-        let request = request.into_inner();
+        request: CreateTokenRequest,
+    ) -> Result<CreateTokenResponse, Status> {
         let again = resource::parse_request_id(&request.request_id)?;
         let secret_of = |key: &[u8; 32], id: &TokenId| match &again {
             Some(request) => join_secret(key, request, id),
@@ -78,19 +77,15 @@ impl TokenService for Api {
             _ => Some((id, secret)),
         };
         let Some((id, secret)) = made else {
-            return Ok(Response::new(CreateTokenResponse::default()));
+            return Ok(CreateTokenResponse::default());
         };
         let token = self.raft.read(|state| state.tokens().get(&id).map(show));
         let ca_sha256 = self.authority.sha256().map_err(|e| Status::internal(e.to_string()))?;
         let secret = Secret { ca_sha256, id, secret }.reveal();
-        Ok(Response::new(CreateTokenResponse { token, secret }))
+        Ok(CreateTokenResponse { token, secret })
     }
 
-    async fn list_tokens(
-        &self,
-        request: Request<ListTokensRequest>,
-    ) -> Result<Response<ListTokensResponse>, Status> {
-        let request = request.into_inner();
+    async fn list_tokens(&self, request: ListTokensRequest) -> Result<ListTokensResponse, Status> {
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let names = (page.start(|name| Ok(name.to_owned()))?, Bound::Unbounded);
         self.read(|state| {
@@ -99,14 +94,13 @@ impl TokenService for Api {
         })
         .await?;
         let (tokens, next_page_token) = page.finish(|token| &token.name);
-        Ok(Response::new(ListTokensResponse { tokens, next_page_token }))
+        Ok(ListTokensResponse { tokens, next_page_token })
     }
 
     async fn revoke_token(
         &self,
-        request: Request<RevokeTokenRequest>,
-    ) -> Result<Response<RevokeTokenResponse>, Status> {
-        let request = request.into_inner();
+        request: RevokeTokenRequest,
+    ) -> Result<RevokeTokenResponse, Status> {
         let id = resource::parse_simple("name", "tokens", &request.name)?;
         let unknown = || {
             let message =
@@ -120,6 +114,6 @@ impl TokenService for Api {
             Code::PermissionDenied => unknown(),
             _ => refused,
         })?;
-        Ok(Response::new(RevokeTokenResponse {}))
+        Ok(RevokeTokenResponse {})
     }
 }

@@ -22,7 +22,7 @@ use fleet_proto::{
 };
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Day, FleetName, InvalidDate, Month, limits::USAGE_DAYS};
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::{
     Api,
@@ -155,10 +155,9 @@ impl Api {
 impl UsageService for Api {
     async fn list_usage(
         &self,
-        request: Request<ListUsageRequest>,
-    ) -> Result<Response<ListUsageResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        let request = request.into_inner();
+        caller: Caller,
+        request: ListUsageRequest,
+    ) -> Result<ListUsageResponse, Status> {
         let fleet: Option<FleetName> = listed_fleet(&request.parent)?;
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let names =
@@ -203,13 +202,13 @@ impl UsageService for Api {
             budgets: of.show(),
         });
         let (agents, next_page_token) = page.finish(|agent| &agent.name);
-        Ok(Response::new(ListUsageResponse {
+        Ok(ListUsageResponse {
             agents,
             budgets: budgets.collect(),
             next_page_token,
             first_day: selection.period.start().to_string(),
             last_day: selection.period.end().to_string(),
-        }))
+        })
     }
 }
 

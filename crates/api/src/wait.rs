@@ -35,7 +35,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use tokio::time::Instant;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request, Status};
 
 use crate::{Api, agent::for_role, domain::Certified};
 
@@ -300,37 +300,37 @@ impl WaitService for Service {
     async fn wait_for_agents(
         &self,
         request: Request<v1::WaitForAgentsRequest>,
-    ) -> Result<Response<v1::WaitForAgentsResponse>, Status> {
+    ) -> Result<v1::WaitForAgentsResponse, Status> {
         let WatchWaitResponse { agent_count, uncopied_count, .. } =
             self.success(request.map(Wait::Agents)).await?;
-        Ok(Response::new(v1::WaitForAgentsResponse { agent_count, uncopied_count }))
+        Ok(v1::WaitForAgentsResponse { agent_count, uncopied_count })
     }
 
     async fn wait_for_change(
         &self,
         request: Request<v1::WaitForChangeRequest>,
-    ) -> Result<Response<v1::WaitForChangeResponse>, Status> {
+    ) -> Result<v1::WaitForChangeResponse, Status> {
         let change = self.success(request.map(Wait::Change)).await?.change;
-        Ok(Response::new(v1::WaitForChangeResponse { change }))
+        Ok(v1::WaitForChangeResponse { change })
     }
 
     async fn wait_for_purge(
         &self,
         request: Request<v1::WaitForPurgeRequest>,
-    ) -> Result<Response<v1::WaitForPurgeResponse>, Status> {
+    ) -> Result<v1::WaitForPurgeResponse, Status> {
         let purge = self.success(request.map(Wait::Purge)).await?.purge;
-        Ok(Response::new(v1::WaitForPurgeResponse { purge }))
+        Ok(v1::WaitForPurgeResponse { purge })
     }
 
     type WatchWaitStream = BoxStream<'static, Result<WatchWaitResponse, Status>>;
 
     async fn watch_wait(
         &self,
-        request: Request<v1::WatchWaitRequest>,
-    ) -> Result<Response<Self::WatchWaitStream>, Status> {
-        let caller = Caller::of(&request)?;
+        caller: Caller,
+        request: v1::WatchWaitRequest,
+    ) -> Result<Self::WatchWaitStream, Status> {
         let missing = || invalid_field("WAIT_INVALID", "wait", "", "state agents, change or purge");
-        let wait = request.into_inner().wait.ok_or_else(missing)?;
+        let wait = request.wait.ok_or_else(missing)?;
         caller.check_role_for(match wait {
             Wait::Agents(_) => "/fleet.v1.WaitService/WaitForAgents",
             Wait::Change(_) => "/fleet.v1.WaitService/WaitForChange",
@@ -342,6 +342,6 @@ impl WaitService for Service {
             let goes_on = response.as_ref().is_ok_and(|it| it.verdict() == Verdict::Waiting);
             Some((response, goes_on.then_some(open)))
         };
-        Ok(Response::new(stream::unfold(Some(self.open(&caller, wait).await?), step).boxed()))
+        Ok(stream::unfold(Some(self.open(&caller, wait).await?), step).boxed())
     }
 }

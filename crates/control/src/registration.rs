@@ -27,7 +27,7 @@ use fleet_runtime::clock::{self, raw_ms};
 use fleet_types::{Epoch, HostPort, NodeId, PortRange, Principal, Resources};
 use rand::seq::IndexedRandom;
 use tokio::sync::watch;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request, Status};
 
 use crate::{
     auth::{membership::Membership, pki::Authority},
@@ -284,7 +284,7 @@ impl RegistrationService for Service {
     async fn register(
         &self,
         request: Request<RegisterRequest>,
-    ) -> Result<Response<RegisterResponse>, Status> {
+    ) -> Result<RegisterResponse, Status> {
         let node = NodeId(request.get_ref().node_id);
         caller(&request, node)?;
         let address = request.remote_addr().map(|address| address.ip().to_canonical());
@@ -322,13 +322,13 @@ impl RegistrationService for Service {
             }
             _ => {}
         }
-        Ok(Response::new(RegisterResponse { epoch: registered?.0 }))
+        Ok(RegisterResponse { epoch: registered?.0 })
     }
 
     async fn tell_news(
         &self,
         request: Request<TellNewsRequest>,
-    ) -> Result<Response<TellNewsResponse>, Status> {
+    ) -> Result<TellNewsResponse, Status> {
         let node = NodeId(request.get_ref().node_id);
         caller(&request, node)?;
         let TellNewsRequest { request_id, news, .. } = request.into_inner();
@@ -348,10 +348,10 @@ impl RegistrationService for Service {
         }
         let record = Operation::RecordNews(RecordNews { node, news });
         proposer.commit(Some(key), SMALL, Box::new(move |_| Ok(record))).await?;
-        Ok(Response::new(TellNewsResponse {}))
+        Ok(TellNewsResponse {})
     }
 
-    async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetResponse>, Status> {
+    async fn meet(&self, request: Request<MeetRequest>) -> Result<MeetResponse, Status> {
         if !matches!(request.extensions().get::<Principal>(), Some(Principal::Node(_))) {
             return Err(Status::permission_denied("only nodes of the cluster may call this"));
         }
@@ -359,13 +359,13 @@ impl RegistrationService for Service {
         if recovery >= self.recovery && !members.is_empty() {
             self.host.meet(members);
         }
-        Ok(Response::new(MeetResponse {}))
+        Ok(MeetResponse {})
     }
 
     async fn renew_certificate(
         &self,
         request: Request<RenewCertificateRequest>,
-    ) -> Result<Response<RenewCertificateResponse>, Status> {
+    ) -> Result<RenewCertificateResponse, Status> {
         let node = NodeId(request.get_ref().node_id);
         caller(&request, node)?;
         let RenewCertificateRequest { certificate_request_pem, life_s, .. } = request.into_inner();
@@ -379,13 +379,13 @@ impl RegistrationService for Service {
             certificate_request_pem.parse().and_then(|it| authority.renew_node(node, &it, end));
         let certificate_pem =
             issued.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(RenewCertificateResponse { certificate_pem }))
+        Ok(RenewCertificateResponse { certificate_pem })
     }
 
     async fn exchange_keys(
         &self,
         request: Request<ExchangeKeysRequest>,
-    ) -> Result<Response<ExchangeKeysResponse>, Status> {
+    ) -> Result<ExchangeKeysResponse, Status> {
         let refused = |why: &str| status(Code::PermissionDenied, "NOT_A_VOTER", why, &[]);
         let VoterContext { raft, secrets, .. } =
             self.voter.as_ref().ok_or_else(|| refused("the node still runs as a worker"))?;
@@ -397,13 +397,13 @@ impl RegistrationService for Service {
         }
         let failed = |error| Status::unavailable(format!("cannot write the keys: {error}"));
         secrets.sealing.merge(request.into_inner().keys).await.map_err(failed)?;
-        Ok(Response::new(ExchangeKeysResponse { keys: secrets.sealing.to_wire() }))
+        Ok(ExchangeKeysResponse { keys: secrets.sealing.to_wire() })
     }
 
     async fn take_office(
         &self,
         request: Request<TakeOfficeRequest>,
-    ) -> Result<Response<TakeOfficeResponse>, Status> {
+    ) -> Result<TakeOfficeResponse, Status> {
         let node = NodeId(request.get_ref().node_id);
         caller(&request, node)?;
         let VoterContext { raft, secrets, .. } =
@@ -417,6 +417,6 @@ impl RegistrationService for Service {
         }
         tracing::info!(node.id = node.0, "sent the voters' secrets to a new voter");
         let voter_secrets = Some(secrets.to_wire());
-        Ok(Response::new(TakeOfficeResponse { voter_secrets }))
+        Ok(TakeOfficeResponse { voter_secrets })
     }
 }

@@ -34,7 +34,7 @@ use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use prost::Message;
 use tokio::{runtime::Handle, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 
 use crate::{
     homes::{
@@ -523,7 +523,7 @@ impl HomeCopyService for HomeService {
     async fn sync(
         &self,
         request: Request<Streaming<SyncRequest>>,
-    ) -> Result<Response<Self::SyncStream>, Status> {
+    ) -> Result<Self::SyncStream, Status> {
         let reader = reader_of(&request)?;
         let mut requests = request.into_inner();
         let first = requests.message().await?.and_then(|request| request.part);
@@ -582,7 +582,7 @@ impl HomeCopyService for HomeService {
                 call.answer_in_turn().await;
             }
         });
-        Ok(Response::new(ReceiverStream::new(responses)))
+        Ok(ReceiverStream::new(responses))
     }
 
     type FetchBuildStream = BoxStream<'static, Result<FetchBuildResponse, Status>>;
@@ -590,16 +590,16 @@ impl HomeCopyService for HomeService {
     async fn fetch_build(
         &self,
         request: Request<FetchBuildRequest>,
-    ) -> Result<Response<Self::FetchBuildStream>, Status> {
+    ) -> Result<Self::FetchBuildStream, Status> {
         reader_of(&request)?;
         let parts = ReceiverStream::new(self.host.send_build(&request.get_ref().name)?);
-        Ok(Response::new(parts.map_ok(|part| FetchBuildResponse { data: part.data }).boxed()))
+        Ok(parts.map_ok(|part| FetchBuildResponse { data: part.data }).boxed())
     }
 
     async fn update_copy(
         &self,
         request: Request<UpdateCopyRequest>,
-    ) -> Result<Response<UpdateCopyResponse>, Status> {
+    ) -> Result<UpdateCopyResponse, Status> {
         let caller: NodeId = reader_of(&request)?;
         let UpdateCopyRequest { agent, generation, apply } = request.into_inner();
         let invalid = |_| Status::invalid_argument(format!("{agent:?} names no agent"));
@@ -613,7 +613,7 @@ impl HomeCopyService for HomeService {
                     return Err(Status::unavailable("the copy has not taken its journal"));
                 }
             }
-            return Ok(Response::new(UpdateCopyResponse {}));
+            return Ok(UpdateCopyResponse {});
         }
         Err(Status::unavailable("this node keeps no copy of the caller's HOME"))
     }
@@ -622,13 +622,13 @@ impl HomeCopyService for HomeService {
     async fn confirm_copies(
         &self,
         request: Request<ConfirmCopiesRequest>,
-    ) -> Result<Response<ConfirmCopiesResponse>, Status> {
+    ) -> Result<ConfirmCopiesResponse, Status> {
         let (reader, host) = (reader_of(&request)?, self.host.clone());
         let began = Instant::now();
         let answer = move |copy: &RestingCopy| is_current(&host, reader, copy, began);
         let confirm = move || request.get_ref().copies.iter().map(answer).collect();
         let is_current = tokio::task::spawn_blocking(confirm).await;
         let is_current = is_current.map_err(|_| Status::unavailable("the node is stopping"))?;
-        Ok(Response::new(ConfirmCopiesResponse { is_current }))
+        Ok(ConfirmCopiesResponse { is_current })
     }
 }

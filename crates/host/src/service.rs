@@ -26,7 +26,7 @@ use tokio::{
     },
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 
 use crate::host::versions::Software;
 use crate::{access::logs::blocking, assignments::freshness::AssignError, backup, host::Host};
@@ -122,15 +122,12 @@ fn lagged() -> Result<WatchObservedResponse, Status> {
 
 #[fleet_proto::service]
 impl AgentHostService for Service {
-    async fn assign(
-        &self,
-        request: Request<AssignRequest>,
-    ) -> Result<Response<AssignResponse>, Status> {
+    async fn assign(&self, request: Request<AssignRequest>) -> Result<AssignResponse, Status> {
         from_nodes_only(&request)?;
         let (host, request) = (self.host.clone(), request.into_inner());
         let assigned = blocking(&self.runtime, move || host.assign(request)).await?;
         assigned.map_err(|e| refused(&e))?;
-        Ok(Response::new(AssignResponse {}))
+        Ok(AssignResponse {})
     }
 
     type WatchObservedStream = Watch;
@@ -138,7 +135,7 @@ impl AgentHostService for Service {
     async fn watch_observed(
         &self,
         request: Request<WatchObservedRequest>,
-    ) -> Result<Response<Watch>, Status> {
+    ) -> Result<Watch, Status> {
         from_nodes_only(&request)?;
         let about = request.into_inner();
         self.host
@@ -182,13 +179,13 @@ impl AgentHostService for Service {
                 }
                 Some((message(&host, &news), (host, changes, ports, installed)))
             });
-        Ok(Response::new(Box::pin(stream::iter(first).chain(rest))))
+        Ok(Box::pin(stream::iter(first).chain(rest)))
     }
 
     async fn sync_homes(
         &self,
         request: Request<SyncHomesRequest>,
-    ) -> Result<Response<SyncHomesResponse>, Status> {
+    ) -> Result<SyncHomesResponse, Status> {
         from_nodes_only(&request)?;
         let turn: OwnedMutexGuard<()> = self.syncing.clone().lock_owned().await;
         let host: Host = self.host.clone();
@@ -202,43 +199,43 @@ impl AgentHostService for Service {
             .spawn_blocking(sync)
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(Response::new(synced.map_err(|e| refused(&e))?))
+        synced.map_err(|e| refused(&e))
     }
 
     async fn sync_builds(
         &self,
         request: Request<SyncBuildsRequest>,
-    ) -> Result<Response<SyncBuildsResponse>, Status> {
+    ) -> Result<SyncBuildsResponse, Status> {
         from_nodes_only(&request)?;
         // A disk that hangs must not collect a thread for each call.
         let turn: OwnedMutexGuard<()> = self.syncing_builds.clone().lock_owned().await;
         let (host, request) = (self.host.clone(), request.into_inner());
         let synced = blocking(&self.runtime, move || (host.sync_builds(request), turn).0).await?;
-        Ok(Response::new(synced.map_err(|e| refused(&e))?))
+        synced.map_err(|e| refused(&e))
     }
 
     async fn list_points(
         &self,
         request: Request<ListPointsRequest>,
-    ) -> Result<Response<ListPointsResponse>, Status> {
+    ) -> Result<ListPointsResponse, Status> {
         from_nodes_only(&request)?;
-        Ok(Response::new(self.host.list_points(request.into_inner().agent).await?))
+        self.host.list_points(request.into_inner().agent).await
     }
 
     async fn tidy_home(
         &self,
         request: Request<TidyHomeRequest>,
-    ) -> Result<Response<TidyHomeResponse>, Status> {
+    ) -> Result<TidyHomeResponse, Status> {
         from_nodes_only(&request)?;
-        Ok(Response::new(self.host.tidy_home(request.into_inner()).await?))
+        self.host.tidy_home(request.into_inner()).await
     }
 
     async fn restore_point(
         &self,
         request: Request<RestorePointRequest>,
-    ) -> Result<Response<RestorePointResponse>, Status> {
+    ) -> Result<RestorePointResponse, Status> {
         from_nodes_only(&request)?;
-        Ok(Response::new(self.host.restore_point(request.into_inner()).await?))
+        self.host.restore_point(request.into_inner()).await
     }
 
     type ExportHomeStream = ReceiverStream<Result<ExportHomeResponse, Status>>;
@@ -246,51 +243,51 @@ impl AgentHostService for Service {
     async fn export_home(
         &self,
         request: Request<ExportHomeRequest>,
-    ) -> Result<Response<Self::ExportHomeStream>, Status> {
+    ) -> Result<Self::ExportHomeStream, Status> {
         from_nodes_only(&request)?;
         let parts = self.host.export_home(request.into_inner())?;
-        Ok(Response::new(ReceiverStream::new(parts)))
+        Ok(ReceiverStream::new(parts))
     }
 
     async fn import_home(
         &self,
         request: Request<Streaming<ImportHomeRequest>>,
-    ) -> Result<Response<ImportHomeResponse>, Status> {
+    ) -> Result<ImportHomeResponse, Status> {
         from_nodes_only(&request)?;
-        Ok(Response::new(self.host.import_home(request.into_inner()).await?))
+        self.host.import_home(request.into_inner()).await
     }
 
     async fn check_repository(
         &self,
         request: Request<CheckRepositoryRequest>,
-    ) -> Result<Response<CheckRepositoryResponse>, Status> {
+    ) -> Result<CheckRepositoryResponse, Status> {
         from_nodes_only(&request)?;
-        Ok(Response::new(backup::check(request.into_inner()).await?))
+        backup::check(request.into_inner()).await
     }
 
     async fn back_up_homes(
         &self,
         request: Request<BackUpHomesRequest>,
-    ) -> Result<Response<BackUpHomesResponse>, Status> {
+    ) -> Result<BackUpHomesResponse, Status> {
         from_nodes_only(&request)?;
         let (host, runtime) = (self.host.clone(), self.runtime.clone());
-        Ok(Response::new(backup::back_up(host, runtime, request.into_inner()).await?))
+        backup::back_up(host, runtime, request.into_inner()).await
     }
 
     async fn download_home(
         &self,
         request: Request<DownloadHomeRequest>,
-    ) -> Result<Response<DownloadHomeResponse>, Status> {
+    ) -> Result<DownloadHomeResponse, Status> {
         from_nodes_only(&request)?;
-        Ok(Response::new(backup::download_home(self.host.clone(), request.into_inner()).await?))
+        backup::download_home(self.host.clone(), request.into_inner()).await
     }
 
     async fn drop_backup_files(
         &self,
         request: Request<DropBackupFilesRequest>,
-    ) -> Result<Response<DropBackupFilesResponse>, Status> {
+    ) -> Result<DropBackupFilesResponse, Status> {
         from_nodes_only(&request)?;
         backup::drop_files(self.host.clone()).await?;
-        Ok(Response::new(DropBackupFilesResponse {}))
+        Ok(DropBackupFilesResponse {})
     }
 }

@@ -16,7 +16,7 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendError, VoteRequest, VoteResponse},
 };
 use tokio::io::AsyncWriteExt;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use crate::{
     codec::{get_entry, get_log_id, get_meta, get_vote, put_log_id, put_vote},
@@ -130,7 +130,7 @@ impl RaftService for Service {
     async fn append_entries(
         &self,
         request: Request<Streaming<wire::AppendEntriesRequest>>,
-    ) -> Result<Response<Answers>, Status> {
+    ) -> Result<Answers, Status> {
         let caller = caller(&request)?;
         let service = Self { inner: self.inner.clone() };
         // The stream ends at the first message that is malformed or fails the check.
@@ -164,13 +164,13 @@ impl RaftService for Service {
             let answer = answer.map(|result| put_appended(result, &inner));
             answer.map_err(|fatal| Status::unavailable(fatal.to_string()))
         });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Box::pin(answers))
     }
 
     async fn request_vote(
         &self,
         request: Request<wire::RequestVoteRequest>,
-    ) -> Result<Response<wire::RequestVoteResponse>, Status> {
+    ) -> Result<wire::RequestVoteResponse, Status> {
         let caller = caller(&request)?;
         let message = request.into_inner();
         let vote = get_vote(message.vote).map_err(invalid)?;
@@ -184,7 +184,7 @@ impl RaftService for Service {
         let ago = self.inner.acknowledged.before(vote.leader_id.term).elapsed();
         let answered = self.inner.answered.before(vote.leader_id.term).elapsed();
         let std::ops::Range { start, end } = self.inner.silences.latest();
-        Ok(Response::new(wire::RequestVoteResponse {
+        Ok(wire::RequestVoteResponse {
             silence_ms: u64::try_from((end - start).as_millis()).unwrap_or(0),
             silence_ended_ms_ago: u64::try_from(end.elapsed().as_millis()).unwrap_or(0),
             vote: Some(put_vote(&answer.vote)),
@@ -193,13 +193,13 @@ impl RaftService for Service {
             last_log_id: answer.last_log_id.as_ref().map(put_log_id),
             answered_ms_ago: u64::try_from(answered.as_millis()).unwrap_or(0),
             acknowledged_ms_ago: u64::try_from(ago.as_millis()).unwrap_or(0),
-        }))
+        })
     }
 
     async fn install_snapshot(
         &self,
         request: Request<Streaming<wire::InstallSnapshotRequest>>,
-    ) -> Result<Response<wire::InstallSnapshotResponse>, Status> {
+    ) -> Result<wire::InstallSnapshotResponse, Status> {
         let caller = caller(&request)?;
         let mut messages = request.into_inner();
         let header = messages.message().await?.and_then(|message| message.header);
@@ -225,13 +225,13 @@ impl RaftService for Service {
         let snapshot = received.await.map_err(std::io::Error::other).flatten().map_err(failed)?;
         let answer = self.inner.raft.install_full_snapshot(vote, snapshot).await;
         let answer = answer.map_err(|e| Status::unavailable(e.to_string()))?;
-        Ok(Response::new(wire::InstallSnapshotResponse { vote: Some(put_vote(&answer.vote)) }))
+        Ok(wire::InstallSnapshotResponse { vote: Some(put_vote(&answer.vote)) })
     }
 
     async fn transfer_leader(
         &self,
         request: Request<wire::TransferLeaderRequest>,
-    ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
+    ) -> Result<wire::TransferLeaderResponse, Status> {
         let caller = caller(&request)?;
         let message = request.into_inner();
         let vote = get_vote(message.from_leader).map_err(invalid)?;
@@ -241,6 +241,6 @@ impl RaftService for Service {
         let handled = self.inner.raft.handle_transfer_leader(rpc).await;
         let accepted = handled.map_err(|e| Status::unavailable(e.to_string()))?;
         accepted.map_err(|e| Status::failed_precondition(e.to_string()))?;
-        Ok(Response::new(wire::TransferLeaderResponse {}))
+        Ok(wire::TransferLeaderResponse {})
     }
 }

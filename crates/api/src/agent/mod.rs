@@ -61,7 +61,7 @@ use fleet_proto::{
 };
 use fleet_types::AgentId;
 use prost::Name;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use self::logs::Logs;
 pub(super) use self::{environment::check_variable_count, list::for_role, versions::check_version};
@@ -136,156 +136,139 @@ fn collect_exactly<T>(
 impl AgentService for Api {
     async fn create_agent(
         &self,
-        request: Request<CreateAgentRequest>,
-    ) -> Result<Response<CreateAgentResponse>, Status> {
-        let agent = self.create_one(request.into_inner()).await?;
-        Ok(Response::new(CreateAgentResponse { agent }))
+        request: CreateAgentRequest,
+    ) -> Result<CreateAgentResponse, Status> {
+        let agent = self.create_one(request).await?;
+        Ok(CreateAgentResponse { agent })
     }
 
     async fn batch_create_agents(
         &self,
-        request: Request<BatchCreateAgentsRequest>,
-    ) -> Result<Response<BatchCreateAgentsResponse>, Status> {
-        let agents = self.create_batch(request.into_inner()).await?;
-        Ok(Response::new(BatchCreateAgentsResponse { agents }))
+        request: BatchCreateAgentsRequest,
+    ) -> Result<BatchCreateAgentsResponse, Status> {
+        let agents = self.create_batch(request).await?;
+        Ok(BatchCreateAgentsResponse { agents })
     }
 
     async fn explain_agent(
         &self,
-        request: Request<ExplainAgentRequest>,
-    ) -> Result<Response<ExplainAgentResponse>, Status> {
-        Ok(Response::new(self.explain(request.into_inner()).await?))
+        request: ExplainAgentRequest,
+    ) -> Result<ExplainAgentResponse, Status> {
+        self.explain(request).await
     }
 
-    async fn move_agent(
-        &self,
-        request: Request<MoveAgentRequest>,
-    ) -> Result<Response<MoveAgentResponse>, Status> {
-        let agent = self.start_move(request.into_inner()).await?;
-        Ok(Response::new(MoveAgentResponse { agent: Some(agent) }))
+    async fn move_agent(&self, request: MoveAgentRequest) -> Result<MoveAgentResponse, Status> {
+        let agent = self.start_move(request).await?;
+        Ok(MoveAgentResponse { agent: Some(agent) })
     }
 
-    async fn plan_agents(
-        &self,
-        request: Request<PlanAgentsRequest>,
-    ) -> Result<Response<PlanAgentsResponse>, Status> {
-        Ok(Response::new(self.plan(request.into_inner()).await?))
+    async fn plan_agents(&self, request: PlanAgentsRequest) -> Result<PlanAgentsResponse, Status> {
+        self.plan(request).await
     }
 
     async fn create_fleets_and_agents(
         &self,
-        request: Request<CreateFleetsAndAgentsRequest>,
-    ) -> Result<Response<CreateFleetsAndAgentsResponse>, Status> {
-        let agents = self.create_together(request.into_inner()).await?;
-        Ok(Response::new(CreateFleetsAndAgentsResponse { agents }))
+        request: CreateFleetsAndAgentsRequest,
+    ) -> Result<CreateFleetsAndAgentsResponse, Status> {
+        let agents = self.create_together(request).await?;
+        Ok(CreateFleetsAndAgentsResponse { agents })
     }
 
     async fn batch_delete_agents(
         &self,
-        request: Request<BatchDeleteAgentsRequest>,
-    ) -> Result<Response<BatchDeleteAgentsResponse>, Status> {
-        self.delete_together(&request.into_inner()).await?;
-        Ok(Response::new(BatchDeleteAgentsResponse {}))
+        request: BatchDeleteAgentsRequest,
+    ) -> Result<BatchDeleteAgentsResponse, Status> {
+        self.delete_together(&request).await?;
+        Ok(BatchDeleteAgentsResponse {})
     }
 
     async fn get_agent(
         &self,
-        request: Request<GetAgentRequest>,
-    ) -> Result<Response<GetAgentResponse>, Status> {
-        let role = Caller::of(&request)?.role();
-        let id = resource::parse_agent("name", &request.into_inner().name)?;
-        Ok(Response::new(GetAgentResponse { agent: Some(for_role(self.agent(id).await?, role)) }))
+        caller: Caller,
+        request: GetAgentRequest,
+    ) -> Result<GetAgentResponse, Status> {
+        let role = caller.role();
+        let id = resource::parse_agent("name", &request.name)?;
+        Ok(GetAgentResponse { agent: Some(for_role(self.agent(id).await?, role)) })
     }
 
     async fn list_agents(
         &self,
-        request: Request<ListAgentsRequest>,
-    ) -> Result<Response<ListAgentsResponse>, Status> {
-        let caller = Caller::of(&request)?;
-
-        let listed = self.list(request.into_inner(), caller).await?;
-        Ok(Response::new(listed))
+        caller: Caller,
+        request: ListAgentsRequest,
+    ) -> Result<ListAgentsResponse, Status> {
+        let listed = self.list(request, caller).await?;
+        Ok(listed)
     }
 
-    async fn start_agent(
-        &self,
-        request: Request<StartAgentRequest>,
-    ) -> Result<Response<StartAgentResponse>, Status> {
-        let r = request.into_inner();
+    async fn start_agent(&self, r: StartAgentRequest) -> Result<StartAgentResponse, Status> {
         let agent = self.set_desired(&r.name, &r.request_id, &r, Desired::Running).await?;
-        Ok(Response::new(StartAgentResponse { agent }))
+        Ok(StartAgentResponse { agent })
     }
 
-    async fn stop_agent(
-        &self,
-        request: Request<StopAgentRequest>,
-    ) -> Result<Response<StopAgentResponse>, Status> {
-        let r = request.into_inner();
+    async fn stop_agent(&self, r: StopAgentRequest) -> Result<StopAgentResponse, Status> {
         let agent = self.set_desired(&r.name, &r.request_id, &r, Desired::Stopped).await?;
-        Ok(Response::new(StopAgentResponse { agent }))
+        Ok(StopAgentResponse { agent })
     }
 
     async fn restart_agent(
         &self,
-        request: Request<RestartAgentRequest>,
-    ) -> Result<Response<RestartAgentResponse>, Status> {
-        let request = request.into_inner();
+        request: RestartAgentRequest,
+    ) -> Result<RestartAgentResponse, Status> {
         let agent = resource::parse_agent("name", &request.name)?;
         if request.wait_for_idle && !self.is_done(&request.request_id, &request).await? {
             self.await_idle(&agent).await?;
         }
         let operation = Operation::RestartAgent(RestartAgent { agent: agent.clone() });
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(RestartAgentResponse { agent: Some(self.agent(agent).await?) }))
+        Ok(RestartAgentResponse { agent: Some(self.agent(agent).await?) })
     }
 
     async fn delete_agent(
         &self,
-        request: Request<DeleteAgentRequest>,
-    ) -> Result<Response<DeleteAgentResponse>, Status> {
-        let request = request.into_inner();
+        request: DeleteAgentRequest,
+    ) -> Result<DeleteAgentResponse, Status> {
         let agent = resource::parse_agent("name", &request.name)?;
         self.check_no_webhooks(std::slice::from_ref(&agent)).await?;
         let operation = Operation::DeleteAgent(DeleteAgent { agent });
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(DeleteAgentResponse {}))
+        Ok(DeleteAgentResponse {})
     }
 
     async fn list_webhooks(
         &self,
-        request: Request<ListWebhooksRequest>,
-    ) -> Result<Response<ListWebhooksResponse>, Status> {
-        let agent = resource::parse_agent("name", &request.get_ref().name)?;
+        request: ListWebhooksRequest,
+    ) -> Result<ListWebhooksResponse, Status> {
+        let agent = resource::parse_agent("name", &request.name)?;
         let webhooks = self.read(|state| webhooks::list(state, &agent)).await??;
-        Ok(Response::new(ListWebhooksResponse { webhooks }))
+        Ok(ListWebhooksResponse { webhooks })
     }
 
     async fn replay_webhooks(
         &self,
-        request: Request<ReplayWebhooksRequest>,
-    ) -> Result<Response<ReplayWebhooksResponse>, Status> {
-        let request = request.into_inner();
+        request: ReplayWebhooksRequest,
+    ) -> Result<ReplayWebhooksResponse, Status> {
         let operation = webhooks::steering(&request.name, &request.ids, WebhookStep::Replay)?;
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(ReplayWebhooksResponse {}))
+        Ok(ReplayWebhooksResponse {})
     }
 
     async fn discard_webhooks(
         &self,
-        request: Request<DiscardWebhooksRequest>,
-    ) -> Result<Response<DiscardWebhooksResponse>, Status> {
-        let request = request.into_inner();
+        request: DiscardWebhooksRequest,
+    ) -> Result<DiscardWebhooksResponse, Status> {
         let operation = webhooks::steering(&request.name, &request.ids, WebhookStep::Discard)?;
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(DiscardWebhooksResponse {}))
+        Ok(DiscardWebhooksResponse {})
     }
 
     type TailAgentLogsStream = Logs;
 
     async fn tail_agent_logs(
         &self,
-        request: Request<TailAgentLogsRequest>,
-    ) -> Result<Response<Logs>, Status> {
-        Ok(Response::new(self.tail(&Caller::of(&request)?, request.into_inner()).await?))
+        caller: Caller,
+        request: TailAgentLogsRequest,
+    ) -> Result<Logs, Status> {
+        self.tail(&caller, request).await
     }
 }

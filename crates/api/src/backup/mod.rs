@@ -32,7 +32,7 @@ use fleet_runtime::clock;
 use fleet_types::Timestamp;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 pub(super) use self::target::show;
 use self::target::ticket;
@@ -71,54 +71,48 @@ fn send(head: Vec<u8>, state: File, pieces: &Pieces) {
 impl BackupService for Api {
     async fn set_backup_target(
         &self,
-        request: Request<SetBackupTargetRequest>,
-    ) -> Result<Response<SetBackupTargetResponse>, Status> {
-        Ok(Response::new(self.set_target(request.into_inner()).await?))
+        request: SetBackupTargetRequest,
+    ) -> Result<SetBackupTargetResponse, Status> {
+        self.set_target(request).await
     }
 
     async fn clear_backup_target(
         &self,
-        request: Request<ClearBackupTargetRequest>,
-    ) -> Result<Response<ClearBackupTargetResponse>, Status> {
-        let request = request.into_inner();
+        request: ClearBackupTargetRequest,
+    ) -> Result<ClearBackupTargetResponse, Status> {
         let operation = Operation::SetBackupTarget(SetBackupTarget { target: None });
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(ClearBackupTargetResponse {}))
+        Ok(ClearBackupTargetResponse {})
     }
 
     async fn get_backup_status(
         &self,
-        _: Request<GetBackupStatusRequest>,
-    ) -> Result<Response<GetBackupStatusResponse>, Status> {
-        Ok(Response::new(GetBackupStatusResponse { status: Some(self.read(show).await?) }))
+        _: GetBackupStatusRequest,
+    ) -> Result<GetBackupStatusResponse, Status> {
+        Ok(GetBackupStatusResponse { status: Some(self.read(show).await?) })
     }
 
     async fn start_backup(
         &self,
-        request: Request<StartBackupRequest>,
-    ) -> Result<Response<StartBackupResponse>, Status> {
-        let request = request.into_inner();
+        request: StartBackupRequest,
+    ) -> Result<StartBackupResponse, Status> {
         self.repository().await?;
         let operation = Operation::RequestBackup(RequestBackup {
             reads_all: request.read_all,
             unwanted: Vec::new(),
         });
         let outcome = self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(StartBackupResponse { ticket: ticket(outcome) }))
+        Ok(StartBackupResponse { ticket: ticket(outcome) })
     }
 
-    async fn list_backups(
-        &self,
-        _: Request<ListBackupsRequest>,
-    ) -> Result<Response<ListBackupsResponse>, Status> {
-        Ok(Response::new(self.list_stored().await?))
+    async fn list_backups(&self, _: ListBackupsRequest) -> Result<ListBackupsResponse, Status> {
+        self.list_stored().await
     }
 
     async fn delete_backups(
         &self,
-        request: Request<DeleteBackupsRequest>,
-    ) -> Result<Response<DeleteBackupsResponse>, Status> {
-        let request: DeleteBackupsRequest = request.into_inner();
+        request: DeleteBackupsRequest,
+    ) -> Result<DeleteBackupsResponse, Status> {
         let unwanted: Vec<String> = match self.is_done(&request.request_id, &request).await? {
             true => Vec::new(),
             false => self.deletable(&request.backup_ids).await?,
@@ -126,22 +120,22 @@ impl BackupService for Api {
         let operation: Operation =
             Operation::RequestBackup(RequestBackup { reads_all: false, unwanted });
         let ticket: u64 = ticket(self.change(&request.request_id, &request, operation).await?);
-        Ok(Response::new(DeleteBackupsResponse { ticket }))
+        Ok(DeleteBackupsResponse { ticket })
     }
 
     async fn restore_home_from_backup(
         &self,
-        request: Request<RestoreHomeFromBackupRequest>,
-    ) -> Result<Response<RestoreHomeFromBackupResponse>, Status> {
-        Ok(Response::new(self.restore_stored(request.into_inner()).await?))
+        request: RestoreHomeFromBackupRequest,
+    ) -> Result<RestoreHomeFromBackupResponse, Status> {
+        self.restore_stored(request).await
     }
 
     type CreateBackupStream = ReceiverStream<Result<CreateBackupResponse, Status>>;
 
     async fn create_backup(
         &self,
-        _: Request<CreateBackupRequest>,
-    ) -> Result<Response<Self::CreateBackupStream>, Status> {
+        _: CreateBackupRequest,
+    ) -> Result<Self::CreateBackupStream, Status> {
         self.linearize().await?;
         // A backup without the latest usage is better than none.
         let _ = self.meters.commit(&self.raft, &self.proposer).await;
@@ -159,14 +153,13 @@ impl BackupService for Api {
                 Err(error) => drop(sender.blocking_send(Err(failed(error)))),
             }
         });
-        Ok(Response::new(ReceiverStream::new(pieces)))
+        Ok(ReceiverStream::new(pieces))
     }
 
     async fn confirm_backup(
         &self,
-        request: Request<ConfirmBackupRequest>,
-    ) -> Result<Response<ConfirmBackupResponse>, Status> {
-        let request = request.into_inner();
+        request: ConfirmBackupRequest,
+    ) -> Result<ConfirmBackupResponse, Status> {
         let taken = request.create_time.and_then(|at| u64::try_from(at.seconds).ok());
         let taken = taken.filter(|seconds| *seconds > 0).ok_or_else(|| {
             let value = request.create_time.map_or_else(String::new, |at| at.to_string());
@@ -175,6 +168,6 @@ impl BackupService for Api {
         let taken = Timestamp(taken.saturating_mul(1_000));
         let operation = Operation::NoteBackup(NoteBackup { taken });
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(ConfirmBackupResponse {}))
+        Ok(ConfirmBackupResponse {})
     }
 }

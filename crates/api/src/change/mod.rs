@@ -27,7 +27,7 @@ use fleet_proto::{
 use fleet_types::{AgentId, FleetName};
 use prost::Name;
 use prost_types::FieldMask;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 pub(super) use self::update::{parse_at_once, parse_trial};
 
@@ -194,9 +194,8 @@ impl ChangeTurns {
 impl ChangeService for Api {
     async fn update_agent(
         &self,
-        request: Request<UpdateAgentRequest>,
-    ) -> Result<Response<UpdateAgentResponse>, Status> {
-        let request = request.into_inner();
+        request: UpdateAgentRequest,
+    ) -> Result<UpdateAgentResponse, Status> {
         let version = StatedVersion::parse(request.api_version)?;
         let new = request.agent.clone().unwrap_or_default();
         let id: AgentId = resource::parse_agent("agent.name", &new.name)?;
@@ -233,20 +232,13 @@ impl ChangeService for Api {
             self.update(fleet, vec![agent], &request, options).await?;
         let effect = effects.into_iter().next();
         let agent = Some(self.agent(id).await?);
-        Ok(Response::new(UpdateAgentResponse {
-            agent,
-            effect,
-            change_number: number,
-            unfinished,
-            kept_fields,
-        }))
+        Ok(UpdateAgentResponse { agent, effect, change_number: number, unfinished, kept_fields })
     }
 
     async fn update_fleet(
         &self,
-        request: Request<UpdateFleetRequest>,
-    ) -> Result<Response<UpdateFleetResponse>, Status> {
-        let request = request.into_inner();
+        request: UpdateFleetRequest,
+    ) -> Result<UpdateFleetResponse, Status> {
         let version = StatedVersion::parse(request.api_version)?;
         let name = fleet_name(request.fleet.as_ref())?;
         let _turn = self.change_turns.of(&name).lock().await;
@@ -263,20 +255,13 @@ impl ChangeService for Api {
         let Updated { effects, number, unfinished, .. } =
             self.update(fleet, Vec::new(), &request, options).await?;
         let fleet = Some(self.fleet(name).await?);
-        Ok(Response::new(UpdateFleetResponse {
-            fleet,
-            effects,
-            change_number: number,
-            unfinished,
-            kept_fields,
-        }))
+        Ok(UpdateFleetResponse { fleet, effects, change_number: number, unfinished, kept_fields })
     }
 
     async fn update_fleet_and_agents(
         &self,
-        request: Request<UpdateFleetAndAgentsRequest>,
-    ) -> Result<Response<UpdateFleetAndAgentsResponse>, Status> {
-        let request = request.into_inner();
+        request: UpdateFleetAndAgentsRequest,
+    ) -> Result<UpdateFleetAndAgentsResponse, Status> {
         let version = StatedVersion::parse(request.api_version)?;
         let _turn = self.change_turns.of(&fleet_name(request.fleet.as_ref())?).lock().await;
         let mask = request.fleet_mask.as_ref();
@@ -303,14 +288,13 @@ impl ChangeService for Api {
             warnings,
             kept_fields,
         };
-        Ok(Response::new(response))
+        Ok(response)
     }
 
     async fn restart_fleet(
         &self,
-        request: Request<RestartFleetRequest>,
-    ) -> Result<Response<RestartFleetResponse>, Status> {
-        let request = request.into_inner();
+        request: RestartFleetRequest,
+    ) -> Result<RestartFleetResponse, Status> {
         let name = resource::parse_fleet("fleet", &request.fleet)?;
         let _turn = self.change_turns.of(&name).lock().await;
         let options = Options {
@@ -325,55 +309,46 @@ impl ChangeService for Api {
         };
         let updated = self.update(self.fleet(name).await?, Vec::new(), &request, options).await?;
         let Updated { effects, number: change_number, .. } = updated;
-        Ok(Response::new(RestartFleetResponse { effects, change_number }))
+        Ok(RestartFleetResponse { effects, change_number })
     }
 
-    async fn get_change(
-        &self,
-        request: Request<GetChangeRequest>,
-    ) -> Result<Response<GetChangeResponse>, Status> {
-        let GetChangeRequest { fleet, number } = request.into_inner();
+    async fn get_change(&self, request: GetChangeRequest) -> Result<GetChangeResponse, Status> {
+        let GetChangeRequest { fleet, number } = request;
         let name = resource::parse_fleet("fleet", &fleet)?;
         if number > 0 {
             let unknown = || from_rejection(&Rejection::ChangeUnknown(name.clone()));
             let change = Some(self.find_change(&name, number).await?.ok_or_else(unknown)?);
-            return Ok(Response::new(GetChangeResponse { change, unfinished: Vec::new() }));
+            return Ok(GetChangeResponse { change, unfinished: Vec::new() });
         }
         let shown =
             self.find_changes(&name, |change, is_latest| is_latest || change.is_unfinished());
         let mut unfinished = shown.await?;
-        Ok(Response::new(GetChangeResponse { change: unfinished.pop(), unfinished }))
+        Ok(GetChangeResponse { change: unfinished.pop(), unfinished })
     }
 
     async fn list_changes(
         &self,
-        request: Request<ListChangesRequest>,
-    ) -> Result<Response<ListChangesResponse>, Status> {
-        let name = resource::parse_fleet("fleet", &request.into_inner().fleet)?;
+        request: ListChangesRequest,
+    ) -> Result<ListChangesResponse, Status> {
+        let name = resource::parse_fleet("fleet", &request.fleet)?;
         let changes = self.find_changes(&name, |_, _| true).await?;
-        Ok(Response::new(ListChangesResponse { changes }))
+        Ok(ListChangesResponse { changes })
     }
 
-    async fn stop_change(
-        &self,
-        request: Request<StopChangeRequest>,
-    ) -> Result<Response<StopChangeResponse>, Status> {
-        Ok(Response::new(StopChangeResponse { change: self.stop(request.get_ref()).await? }))
+    async fn stop_change(&self, request: StopChangeRequest) -> Result<StopChangeResponse, Status> {
+        Ok(StopChangeResponse { change: self.stop(&request).await? })
     }
 
     async fn resume_change(
         &self,
-        request: Request<ResumeChangeRequest>,
-    ) -> Result<Response<ResumeChangeResponse>, Status> {
-        Ok(Response::new(ResumeChangeResponse { change: self.resume(request.get_ref()).await? }))
+        request: ResumeChangeRequest,
+    ) -> Result<ResumeChangeResponse, Status> {
+        Ok(ResumeChangeResponse { change: self.resume(&request).await? })
     }
 
-    async fn undo_change(
-        &self,
-        request: Request<UndoChangeRequest>,
-    ) -> Result<Response<UndoChangeResponse>, Status> {
-        let name = resource::parse_fleet("fleet", &request.get_ref().fleet)?;
+    async fn undo_change(&self, request: UndoChangeRequest) -> Result<UndoChangeResponse, Status> {
+        let name = resource::parse_fleet("fleet", &request.fleet)?;
         let _turn = self.change_turns.of(&name).lock().await;
-        Ok(Response::new(self.undo(request.get_ref()).await?))
+        self.undo(&request).await
     }
 }

@@ -38,7 +38,7 @@ use fleet_proto::{
 use fleet_runtime::clock;
 use fleet_types::{NodeId, Revision, Timestamp};
 use prost::Message;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 use self::schedule::Certification;
 pub(crate) use self::{acme::keep_certified, own_certificates::Certified};
@@ -114,11 +114,7 @@ impl Api {
 
 #[fleet_proto::service]
 impl DomainService for Api {
-    async fn set_domain(
-        &self,
-        request: Request<SetDomainRequest>,
-    ) -> Result<Response<SetDomainResponse>, Status> {
-        let request = request.into_inner();
+    async fn set_domain(&self, request: SetDomainRequest) -> Result<SetDomainResponse, Status> {
         let mut domain = self.read_to_commit(|state| parse::domain(state, &request)).await??;
         if let Some(domain) = &mut domain {
             // A request that omits the setting must not open management.
@@ -140,22 +136,18 @@ impl DomainService for Api {
         }
         let set = self.set_part(SitePart::Domain, domain.as_ref());
         self.change(&request.request_id, &request, set).await?;
-        Ok(Response::new(SetDomainResponse {}))
+        Ok(SetDomainResponse {})
     }
 
-    async fn get_domain(
-        &self,
-        _: Request<GetDomainRequest>,
-    ) -> Result<Response<GetDomainResponse>, Status> {
+    async fn get_domain(&self, _: GetDomainRequest) -> Result<GetDomainResponse, Status> {
         let certified = self.ask_for_certificates().await;
-        self.read(|state| self.show_domain(state, &certified)).await.map(Response::new)
+        self.read(|state| self.show_domain(state, &certified)).await
     }
 
     async fn set_login_provider(
         &self,
-        request: Request<SetLoginProviderRequest>,
-    ) -> Result<Response<SetLoginProviderResponse>, Status> {
-        let mut request = request.into_inner();
+        mut request: SetLoginProviderRequest,
+    ) -> Result<SetLoginProviderResponse, Status> {
         let provider = parse::provider(&request)?;
         // The log holds a hash of each request, from which a reader could guess a short secret.
         let hidden = keyed_number(&self.secrets.agent_token_key, request.client_secret.as_bytes());
@@ -176,6 +168,6 @@ impl DomainService for Api {
         }
         let set = self.set_part(SitePart::Provider, provider.as_ref());
         self.change(&request.request_id, &request, set).await?;
-        Ok(Response::new(SetLoginProviderResponse { warnings }))
+        Ok(SetLoginProviderResponse { warnings })
     }
 }

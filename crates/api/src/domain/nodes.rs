@@ -23,12 +23,10 @@ use fleet_proto::{
 use fleet_runtime::clock;
 use fleet_types::{AgentId, NodeId, Principal, Timestamp};
 use sha2::{Digest, Sha256};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request, Status};
 
 use super::oidc::Settings;
 use crate::Api;
-
-type Answer<T> = Result<Response<T>, Status>;
 
 impl Api {
     /// Returns the name at which nodes serve the page.
@@ -107,27 +105,30 @@ impl Api {
 
 #[fleet_proto::service]
 impl SiteService for Api {
-    async fn get_site(&self, request: Request<GetSiteRequest>) -> Answer<GetSiteResponse> {
-        self.site_of_caller(&request).await.map(Response::new)
+    async fn get_site(&self, request: Request<GetSiteRequest>) -> Result<GetSiteResponse, Status> {
+        self.site_of_caller(&request).await
     }
 
-    async fn get_challenge(&self, _: Request<GetChallengeRequest>) -> Answer<GetChallengeResponse> {
+    async fn get_challenge(&self, _: GetChallengeRequest) -> Result<GetChallengeResponse, Status> {
         // Any node may answer, because the answer helps only the cluster's own account.
         self.linearize().await?;
         let certificate_pem = self.site.challenge.lock().expect("no holder panics").clone();
-        Ok(Response::new(GetChallengeResponse { certificate_pem }))
+        Ok(GetChallengeResponse { certificate_pem })
     }
 
-    async fn begin_login(&self, request: Request<BeginLoginRequest>) -> Answer<BeginLoginResponse> {
+    async fn begin_login(
+        &self,
+        request: Request<BeginLoginRequest>,
+    ) -> Result<BeginLoginResponse, Status> {
         let settings = self.login_settings(&request).await?;
         let url = self.site.logins.begin(&settings, &request.get_ref().secret).await?;
-        Ok(Response::new(BeginLoginResponse { url }))
+        Ok(BeginLoginResponse { url })
     }
 
     async fn finish_login(
         &self,
         request: Request<FinishLoginRequest>,
-    ) -> Answer<FinishLoginResponse> {
+    ) -> Result<FinishLoginResponse, Status> {
         let settings = self.login_settings(&request).await?;
         let person = self.site.logins.finish(&settings, request.get_ref()).await?;
         let wanted = &request.get_ref().grant;
@@ -152,12 +153,12 @@ impl SiteService for Api {
         };
         self.set_session("LogIn", &grant, session).await?;
         let token = GrantToken { cluster: self.identity.cluster.clone(), name: grant.name, secret };
-        Ok(Response::new(FinishLoginResponse { token: token.reveal() }))
+        Ok(FinishLoginResponse { token: token.reveal() })
     }
 
-    async fn end_login(&self, request: Request<EndLoginRequest>) -> Answer<EndLoginResponse> {
+    async fn end_login(&self, request: EndLoginRequest) -> Result<EndLoginResponse, Status> {
         let find = |state: &State| {
-            let token: GrantToken = request.get_ref().token.parse().ok()?;
+            let token: GrantToken = request.token.parse().ok()?;
             let hash: [u8; 32] = Sha256::digest(token.secret).into();
             let grant = state.grants().get(&token.name)?;
             let session = grant.session(&hash)?;
@@ -166,6 +167,6 @@ impl SiteService for Api {
         if let Some((grant, ended)) = self.read(find).await? {
             self.set_session("LogOut", &grant, ended).await?;
         }
-        Ok(Response::new(EndLoginResponse {}))
+        Ok(EndLoginResponse {})
     }
 }

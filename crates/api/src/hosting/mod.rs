@@ -16,7 +16,7 @@ use fleet_proto::{
     resource,
     v1::{self, hosting_service_server::HostingService},
 };
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use crate::Api;
 
@@ -53,71 +53,65 @@ impl Api {
 impl HostingService for Api {
     async fn get_bot_form(
         &self,
-        request: Request<v1::GetBotFormRequest>,
-    ) -> Result<Response<v1::GetBotFormResponse>, Status> {
-        let id = resource::parse_agent("name", &request.get_ref().name)?;
-        Ok(Response::new(v1::GetBotFormResponse { form: Some(self.form(&id).await?) }))
+        request: v1::GetBotFormRequest,
+    ) -> Result<v1::GetBotFormResponse, Status> {
+        let id = resource::parse_agent("name", &request.name)?;
+        Ok(v1::GetBotFormResponse { form: Some(self.form(&id).await?) })
     }
 
-    async fn edit_bot(
-        &self,
-        request: Request<v1::EditBotRequest>,
-    ) -> Result<Response<v1::EditBotResponse>, Status> {
-        let id = resource::parse_agent("name", &request.get_ref().name)?;
+    async fn edit_bot(&self, request: v1::EditBotRequest) -> Result<v1::EditBotResponse, Status> {
+        let id = resource::parse_agent("name", &request.name)?;
         let _turn = self.change_turns.of(&id.fleet).lock().await;
-        let unchanged = !self.commit_edit(&id, request.get_ref()).await?;
-        Ok(Response::new(v1::EditBotResponse { form: Some(self.form(&id).await?), unchanged }))
+        let unchanged = !self.commit_edit(&id, &request).await?;
+        Ok(v1::EditBotResponse { form: Some(self.form(&id).await?), unchanged })
     }
 
     async fn undo_bot_edit(
         &self,
-        request: Request<v1::UndoBotEditRequest>,
-    ) -> Result<Response<v1::UndoBotEditResponse>, Status> {
-        let request = request.into_inner();
+        request: v1::UndoBotEditRequest,
+    ) -> Result<v1::UndoBotEditResponse, Status> {
         let id = resource::parse_agent("name", &request.name)?;
         let _turn = self.change_turns.of(&id.fleet).lock().await;
         if !self.is_done(&request.request_id, &request).await? {
             let undo = self.read(|state| form::undo(state, &id, request.change_number)).await??;
             self.change(&request.request_id, &request, Operation::SteerChange(undo)).await?;
         }
-        Ok(Response::new(v1::UndoBotEditResponse { form: Some(self.form(&id).await?) }))
+        Ok(v1::UndoBotEditResponse { form: Some(self.form(&id).await?) })
     }
 
     async fn copy_fleet(
         &self,
-        request: Request<v1::CopyFleetRequest>,
-    ) -> Result<Response<v1::CopyFleetResponse>, Status> {
-        self.copy(request.into_inner()).await.map(Response::new)
+        request: v1::CopyFleetRequest,
+    ) -> Result<v1::CopyFleetResponse, Status> {
+        self.copy(request).await
     }
 
     async fn suspend_fleet(
         &self,
-        request: Request<v1::SuspendFleetRequest>,
-    ) -> Result<Response<v1::SuspendFleetResponse>, Status> {
-        let request = request.into_inner();
+        request: v1::SuspendFleetRequest,
+    ) -> Result<v1::SuspendFleetResponse, Status> {
         let fleet = resource::parse_fleet("name", &request.name)?;
         let message = Some(parse_notice("message", &request.message)?);
         let operation = Operation::SetSuspension(SetSuspension { fleet, message });
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(v1::SuspendFleetResponse {}))
+        Ok(v1::SuspendFleetResponse {})
     }
 
     async fn resume_fleet(
         &self,
-        request: Request<v1::ResumeFleetRequest>,
-    ) -> Result<Response<v1::ResumeFleetResponse>, Status> {
-        let request = request.into_inner();
+        request: v1::ResumeFleetRequest,
+    ) -> Result<v1::ResumeFleetResponse, Status> {
         let fleet = resource::parse_fleet("name", &request.name)?;
         let operation = Operation::SetSuspension(SetSuspension { fleet, message: None });
         self.change(&request.request_id, &request, operation).await?;
-        Ok(Response::new(v1::ResumeFleetResponse {}))
+        Ok(v1::ResumeFleetResponse {})
     }
 
     async fn list_fleet_summaries(
         &self,
-        request: Request<v1::ListFleetSummariesRequest>,
-    ) -> Result<Response<v1::ListFleetSummariesResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        self.summaries(&caller, request.get_ref()).await.map(Response::new)
+        caller: Caller,
+        request: v1::ListFleetSummariesRequest,
+    ) -> Result<v1::ListFleetSummariesResponse, Status> {
+        self.summaries(&caller, &request).await
     }
 }

@@ -43,7 +43,7 @@ use fleet_types::limits::{
     MANIFEST_CALL_BYTES_MAX, MANIFEST_CALL_READ_BYTES_MAX, TRIAL_SECONDS_MAX,
 };
 use prost::Message;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request, Status};
 
 use self::{
     admission::{Admission, Share, Turn},
@@ -208,7 +208,7 @@ impl ManifestService for Manifests {
     async fn plan_manifest(
         &self,
         request: Request<PlanManifestRequest>,
-    ) -> Result<Response<PlanManifestResponse>, Status> {
+    ) -> Result<PlanManifestResponse, Status> {
         let mut call = self.admit(&request, STEP_TIMEOUT)?;
         let PlanManifestRequest {
             manifest,
@@ -232,20 +232,20 @@ impl ManifestService for Manifests {
         let note = |line: String| call.notes.add(&line);
         let Plan { lines, unstated_count, unstated_values, reviewed } =
             plan::plan(&session(&call.client, &note), &fleets, options).await.map_err(refused)?;
-        Ok(Response::new(PlanManifestResponse {
+        Ok(PlanManifestResponse {
             has_changes: lines.iter().any(Line::is_change),
             steps: lines.into_iter().map(Into::into).collect(),
             notes: call.notes.take(),
             unstated_count: count(unstated_count),
             unstated_values,
             reviewed_plan: reviewed.to_string(),
-        }))
+        })
     }
 
     async fn apply_manifest(
         &self,
         request: Request<ApplyManifestRequest>,
-    ) -> Result<Response<ApplyManifestResponse>, Status> {
+    ) -> Result<ApplyManifestResponse, Status> {
         let mut call = self.admit(&request, STEP_TIMEOUT)?;
         let request = request.into_inner();
         let timeout = parse_seconds("timeout", request.timeout, TIMEOUT_S_MAX)?;
@@ -280,19 +280,19 @@ impl ManifestService for Manifests {
         if let Some(failure) = applied.failure().filter(|_| !request.return_failures) {
             return Err(unfinished(failure));
         }
-        Ok(Response::new(ApplyManifestResponse {
+        Ok(ApplyManifestResponse {
             fleets: applied.results(),
             steps: applied.lines.into_iter().map(Into::into).collect(),
             notes: call.notes.take(),
-        }))
+        })
     }
 
     async fn claim_fleets(
         &self,
-        request: Request<ClaimFleetsRequest>,
-    ) -> Result<Response<ClaimFleetsResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        self.api.claim(&caller, request.into_inner()).await.map(Response::new)
+        caller: Caller,
+        request: ClaimFleetsRequest,
+    ) -> Result<ClaimFleetsResponse, Status> {
+        self.api.claim(&caller, request).await
     }
 
     type ExportFleetStream = fleet_export::Parts;
@@ -300,17 +300,17 @@ impl ManifestService for Manifests {
     async fn export_fleet(
         &self,
         request: Request<ExportFleetRequest>,
-    ) -> Result<Response<fleet_export::Parts>, Status> {
+    ) -> Result<fleet_export::Parts, Status> {
         let fleet = resource::parse_fleet("name", &request.get_ref().name)?;
         let call = self.admit(&request, fleet_export::PATIENCE)?;
         let may_lack_deleted: bool = request.get_ref().without_deleted_agents;
-        self.begin_export(call, fleet, may_lack_deleted).await.map(Response::new)
+        self.begin_export(call, fleet, may_lack_deleted).await
     }
 
     async fn export_manifest(
         &self,
         request: Request<ExportManifestRequest>,
-    ) -> Result<Response<ExportManifestResponse>, Status> {
+    ) -> Result<ExportManifestResponse, Status> {
         let call = self.admit(&request, STEP_TIMEOUT)?;
         let ExportManifestRequest { names, in_force, as_json } = request.into_inner();
         if names.len() > NAMES_MAX {
@@ -335,6 +335,6 @@ impl ManifestService for Manifests {
         };
         let manifest = turn.compute(write).await?;
         check_size(manifest.len())?;
-        Ok(Response::new(ExportManifestResponse { manifest, notes: call.notes.take() }))
+        Ok(ExportManifestResponse { manifest, notes: call.notes.take() })
     }
 }

@@ -38,7 +38,7 @@ use fleet_proto::{
 use fleet_runtime::clock;
 use fleet_types::{LeaseTiming, NodeId, Timestamp};
 use prost::Name;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 use super::{Api, paging::Page, status::sick_nodes::drain_obstacle};
 
@@ -143,21 +143,14 @@ fn deadline(request: &DrainNodeRequest) -> Result<Option<Timestamp>, Status> {
 
 #[fleet_proto::service]
 impl NodeService for Api {
-    async fn get_node(
-        &self,
-        request: Request<GetNodeRequest>,
-    ) -> Result<Response<GetNodeResponse>, Status> {
-        let id = self.node_id("name", &request.into_inner().name).await?;
+    async fn get_node(&self, request: GetNodeRequest) -> Result<GetNodeResponse, Status> {
+        let id = self.node_id("name", &request.name).await?;
         let node = self.raft.read(|state| self.show(state, id));
         let node = node.ok_or_else(|| from_rejection(&Rejection::NodeUnknown(id)))?;
-        Ok(Response::new(GetNodeResponse { node: Some(node) }))
+        Ok(GetNodeResponse { node: Some(node) })
     }
 
-    async fn list_nodes(
-        &self,
-        request: Request<ListNodesRequest>,
-    ) -> Result<Response<ListNodesResponse>, Status> {
-        let request = request.into_inner();
+    async fn list_nodes(&self, request: ListNodesRequest) -> Result<ListNodesResponse, Status> {
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| {
             let number = resource::parse_simple("page_token", "nodes", name)?;
@@ -170,74 +163,50 @@ impl NodeService for Api {
         })
         .await?;
         let (nodes, next_page_token) = page.finish(|node| &node.name);
-        Ok(Response::new(ListNodesResponse { nodes, next_page_token }))
+        Ok(ListNodesResponse { nodes, next_page_token })
     }
 
-    async fn cordon_node(
-        &self,
-        request: Request<CordonNodeRequest>,
-    ) -> Result<Response<CordonNodeResponse>, Status> {
-        let r = request.into_inner();
+    async fn cordon_node(&self, r: CordonNodeRequest) -> Result<CordonNodeResponse, Status> {
         let node = self.schedule(&r.name, &r.request_id, &r, Schedulable::Cordoned, None).await?;
-        Ok(Response::new(CordonNodeResponse { node }))
+        Ok(CordonNodeResponse { node })
     }
 
-    async fn uncordon_node(
-        &self,
-        request: Request<UncordonNodeRequest>,
-    ) -> Result<Response<UncordonNodeResponse>, Status> {
-        let r = request.into_inner();
+    async fn uncordon_node(&self, r: UncordonNodeRequest) -> Result<UncordonNodeResponse, Status> {
         let node = self.schedule(&r.name, &r.request_id, &r, Schedulable::Open, None).await?;
-        Ok(Response::new(UncordonNodeResponse { node }))
+        Ok(UncordonNodeResponse { node })
     }
 
-    async fn drain_node(
-        &self,
-        request: Request<DrainNodeRequest>,
-    ) -> Result<Response<DrainNodeResponse>, Status> {
-        let r = request.into_inner();
+    async fn drain_node(&self, r: DrainNodeRequest) -> Result<DrainNodeResponse, Status> {
         let drain = Drain { moves_max: r.moves_at_once, deadline: deadline(&r)? };
         let schedulable = Schedulable::Draining;
         let id: NodeId = self.node_id("name", &r.name).await?;
         self.observed.turns.hurry_drain(id, r.interrupt_now);
         self.observed.moves.let_drain_speed_up(id, r.speed_up);
         let node = self.schedule(&r.name, &r.request_id, &r, schedulable, Some(drain)).await?;
-        Ok(Response::new(DrainNodeResponse { node }))
+        Ok(DrainNodeResponse { node })
     }
 
-    async fn promote_node(
-        &self,
-        request: Request<PromoteNodeRequest>,
-    ) -> Result<Response<PromoteNodeResponse>, Status> {
-        let r = request.into_inner();
+    async fn promote_node(&self, r: PromoteNodeRequest) -> Result<PromoteNodeResponse, Status> {
         let node = self.set_role(&r.name, &r.request_id, &r, Role::Voter).await?;
-        Ok(Response::new(PromoteNodeResponse { node }))
+        Ok(PromoteNodeResponse { node })
     }
 
-    async fn demote_node(
-        &self,
-        request: Request<DemoteNodeRequest>,
-    ) -> Result<Response<DemoteNodeResponse>, Status> {
-        let r = request.into_inner();
+    async fn demote_node(&self, r: DemoteNodeRequest) -> Result<DemoteNodeResponse, Status> {
         let node = self.set_role(&r.name, &r.request_id, &r, Role::Worker).await?;
-        Ok(Response::new(DemoteNodeResponse { node }))
+        Ok(DemoteNodeResponse { node })
     }
 
     async fn list_node_ports(
         &self,
-        request: Request<ListNodePortsRequest>,
-    ) -> Result<Response<ListNodePortsResponse>, Status> {
-        let node = self.node_id("name", &request.into_inner().name).await?;
-        Ok(Response::new(self.raft.read(|state| placement::ports(state, node))))
+        request: ListNodePortsRequest,
+    ) -> Result<ListNodePortsResponse, Status> {
+        let node = self.node_id("name", &request.name).await?;
+        Ok(self.raft.read(|state| placement::ports(state, node)))
     }
 
-    async fn remove_node(
-        &self,
-        request: Request<RemoveNodeRequest>,
-    ) -> Result<Response<RemoveNodeResponse>, Status> {
-        let request = request.into_inner();
+    async fn remove_node(&self, request: RemoveNodeRequest) -> Result<RemoveNodeResponse, Status> {
         if self.is_done(&request.request_id, &request).await? {
-            return Ok(Response::new(RemoveNodeResponse::default()));
+            return Ok(RemoveNodeResponse::default());
         }
         let node = self.node_id("name", &request.name).await?;
         let lost = |state: &State| {
@@ -255,60 +224,50 @@ impl NodeService for Api {
             let operation = Operation::RemoveNode(RemoveNode { node });
             self.change(&request.request_id, &request, operation).await?;
         }
-        Ok(Response::new(RemoveNodeResponse {
-            homes,
-            home_count,
-            earlier_states,
-            earlier_state_count,
-        }))
+        Ok(RemoveNodeResponse { homes, home_count, earlier_states, earlier_state_count })
     }
 
     async fn plan_node_loss(
         &self,
-        request: Request<PlanNodeLossRequest>,
-    ) -> Result<Response<PlanNodeLossResponse>, Status> {
-        let node = self.node_id("name", &request.into_inner().name).await?;
-        Ok(Response::new(self.plan_loss(node).await))
+        request: PlanNodeLossRequest,
+    ) -> Result<PlanNodeLossResponse, Status> {
+        let node = self.node_id("name", &request.name).await?;
+        Ok(self.plan_loss(node).await)
     }
 
     async fn get_last_loss(
         &self,
-        request: Request<GetLastLossRequest>,
-    ) -> Result<Response<GetLastLossResponse>, Status> {
-        let request: GetLastLossRequest = request.into_inner();
+        request: GetLastLossRequest,
+    ) -> Result<GetLastLossResponse, Status> {
         let node: NodeId = self.node_id("name", &request.name).await?;
         let mut loss = self.raft.read(|state| self.last_loss(state, node));
         if let Some(loss) = loss.as_mut().filter(|_| request.only_counts) {
             loss.agents.clear();
         }
-        Ok(Response::new(GetLastLossResponse { loss }))
+        Ok(GetLastLossResponse { loss })
     }
 
-    async fn hold_node(
-        &self,
-        request: Request<HoldNodeRequest>,
-    ) -> Result<Response<HoldNodeResponse>, Status> {
-        let node = self.hold(request.into_inner()).await?;
-        Ok(Response::new(HoldNodeResponse { node }))
+    async fn hold_node(&self, request: HoldNodeRequest) -> Result<HoldNodeResponse, Status> {
+        let node = self.hold(request).await?;
+        Ok(HoldNodeResponse { node })
     }
 
     async fn release_node(
         &self,
-        request: Request<ReleaseNodeRequest>,
-    ) -> Result<Response<ReleaseNodeResponse>, Status> {
-        let request = request.into_inner();
+        request: ReleaseNodeRequest,
+    ) -> Result<ReleaseNodeResponse, Status> {
         let node = self.node_id("name", &request.name).await?;
         let operation = Operation::HoldNode(HoldNode { node, change: HoldChange::Release });
         self.change(&request.request_id, &request, operation).await?;
         let node = self.raft.read(|state| self.show(state, node));
-        Ok(Response::new(ReleaseNodeResponse { node }))
+        Ok(ReleaseNodeResponse { node })
     }
 
     async fn confirm_node_dead(
         &self,
-        request: Request<ConfirmNodeDeadRequest>,
-    ) -> Result<Response<ConfirmNodeDeadResponse>, Status> {
-        let node = self.confirm_dead(request.into_inner()).await?;
-        Ok(Response::new(ConfirmNodeDeadResponse { node }))
+        request: ConfirmNodeDeadRequest,
+    ) -> Result<ConfirmNodeDeadResponse, Status> {
+        let node = self.confirm_dead(request).await?;
+        Ok(ConfirmNodeDeadResponse { node })
     }
 }

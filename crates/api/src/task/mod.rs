@@ -39,7 +39,7 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, FleetName, Group, TaskId};
 use tokio::sync::broadcast::error::RecvError;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 pub(crate) use self::calls::keep_calling;
 use self::view::{find, find_all, sees};
@@ -193,30 +193,31 @@ impl Api {
 impl TaskService for Api {
     async fn submit_task(
         &self,
-        request: Request<v1::SubmitTaskRequest>,
-    ) -> Result<Response<v1::SubmitTaskResponse>, Status> {
-        self.submit(&Caller::of(&request)?, request.get_ref()).await.map(Response::new)
+        caller: Caller,
+        request: v1::SubmitTaskRequest,
+    ) -> Result<v1::SubmitTaskResponse, Status> {
+        self.submit(&caller, &request).await
     }
 
     async fn get_task(
         &self,
-        request: Request<v1::GetTaskRequest>,
-    ) -> Result<Response<v1::GetTaskResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        let name = parse_name(&request.get_ref().name)?;
+        caller: Caller,
+        request: v1::GetTaskRequest,
+    ) -> Result<v1::GetTaskResponse, Status> {
+        let name = parse_name(&request.name)?;
         let show = |state: &State| {
             find(state, &caller, &name).map(|task| self.show_whole_task(state, &caller, task))
         };
-        Ok(Response::new(v1::GetTaskResponse { task: Some(self.read(show).await??) }))
+        Ok(v1::GetTaskResponse { task: Some(self.read(show).await??) })
     }
 
     async fn wait_for_task(
         &self,
-        request: Request<v1::WaitForTaskRequest>,
-    ) -> Result<Response<v1::WaitForTaskResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        let name = parse_name(&request.get_ref().name)?;
-        let stated = request.get_ref().timeout.map(|it| it.try_into().unwrap_or_default());
+        caller: Caller,
+        request: v1::WaitForTaskRequest,
+    ) -> Result<v1::WaitForTaskResponse, Status> {
+        let name = parse_name(&request.name)?;
+        let stated = request.timeout.map(|it| it.try_into().unwrap_or_default());
         let limit = stated.unwrap_or(WAIT).min(WAIT_MAX);
         let mut changes = self.raft.changes();
         self.read(|state| find(state, &caller, &name).map(drop)).await??;
@@ -247,60 +248,62 @@ impl TaskService for Api {
             find(state, &caller, &name).map(|task| self.show_whole_task(state, &caller, task))
         })?;
         task.text.clear();
-        Ok(Response::new(v1::WaitForTaskResponse { task: Some(task) }))
+        Ok(v1::WaitForTaskResponse { task: Some(task) })
     }
 
     async fn list_tasks(
         &self,
-        request: Request<v1::ListTasksRequest>,
-    ) -> Result<Response<v1::ListTasksResponse>, Status> {
-        let caller = Caller::of(&request)?;
+        caller: Caller,
+        request: v1::ListTasksRequest,
+    ) -> Result<v1::ListTasksResponse, Status> {
         let mut page: v1::ListTasksResponse =
-            self.read(|state| self.page_of_tasks(state, &caller, request.get_ref())).await??;
+            self.read(|state| self.page_of_tasks(state, &caller, &request)).await??;
         self.add_titles(&caller, &mut page.tasks);
-        Ok(Response::new(page))
+        Ok(page)
     }
 
     async fn upload_task_files(
         &self,
-        request: Request<v1::UploadTaskFilesRequest>,
-    ) -> Result<Response<v1::UploadTaskFilesResponse>, Status> {
-        self.upload(&Caller::of(&request)?, request.into_inner()).await?;
-        Ok(Response::new(v1::UploadTaskFilesResponse {}))
+        caller: Caller,
+        request: v1::UploadTaskFilesRequest,
+    ) -> Result<v1::UploadTaskFilesResponse, Status> {
+        self.upload(&caller, request).await?;
+        Ok(v1::UploadTaskFilesResponse {})
     }
 
     async fn get_task_result(
         &self,
-        request: Request<v1::GetTaskResultRequest>,
-    ) -> Result<Response<v1::GetTaskResultResponse>, Status> {
-        self.result_block(&Caller::of(&request)?, request.get_ref()).await.map(Response::new)
+        caller: Caller,
+        request: v1::GetTaskResultRequest,
+    ) -> Result<v1::GetTaskResultResponse, Status> {
+        self.result_block(&caller, &request).await
     }
 
     async fn list_task_files(
         &self,
-        request: Request<v1::ListTaskFilesRequest>,
-    ) -> Result<Response<v1::ListTaskFilesResponse>, Status> {
-        self.result_files(&Caller::of(&request)?, &request.get_ref().name).await.map(Response::new)
+        caller: Caller,
+        request: v1::ListTaskFilesRequest,
+    ) -> Result<v1::ListTaskFilesResponse, Status> {
+        self.result_files(&caller, &request.name).await
     }
 
     async fn get_task_log(
         &self,
-        request: Request<v1::GetTaskLogRequest>,
-    ) -> Result<Response<v1::GetTaskLogResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        let name = parse_name(&request.get_ref().name)?;
+        caller: Caller,
+        request: v1::GetTaskLogRequest,
+    ) -> Result<v1::GetTaskLogResponse, Status> {
+        let name = parse_name(&request.name)?;
         let find_node = |state: &State| {
             let attempt = find(state, &caller, &name)?.attempt;
             let node = attempt.and_then(|attempt| state.nodes().get(&attempt.node));
             Ok::<_, Status>(node.map(|it| (it.id, it.name.clone(), it.address.api.clone())))
         };
         let Some((node, node_name, address)) = self.read(find_node).await?? else {
-            return Ok(Response::new(v1::GetTaskLogResponse::default()));
+            return Ok(v1::GetTaskLogResponse::default());
         };
         let mut client = AttemptServiceClient::new(connect_node(&self.identity, node, &address)?);
         let is_restricted: bool = !caller.sees_values();
-        let asked =
-            ReadTaskLogRequest { task: name.1.0, offset: request.get_ref().offset, is_restricted };
+        let asked = ReadTaskLogRequest { task: name.1.0, offset: request.offset, is_restricted };
         let part = client.read_task_log(asked).await.map_err(|error| {
             let why = fleet_client::cause(&error);
             let why = format!("node {node_name}, which has the log, does not answer ({why})");
@@ -311,96 +314,89 @@ impl TaskService for Api {
                              an upgraded node";
             return Err(crate::agent::logs::unmasked(node_name.as_str(), why));
         }
-        Ok(Response::new(v1::GetTaskLogResponse {
+        Ok(v1::GetTaskLogResponse {
             data: part.into_inner().data,
             node_display_name: node_name.to_string(),
-        }))
+        })
     }
 
     async fn cancel_task(
         &self,
-        request: Request<v1::CancelTaskRequest>,
-    ) -> Result<Response<v1::CancelTaskResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        let request = request.into_inner();
+        caller: Caller,
+        request: v1::CancelTaskRequest,
+    ) -> Result<v1::CancelTaskResponse, Status> {
         let (fleet, id) = self.steered(&caller, &request.name).await?;
         let cancel = Operation::CancelTasks(CancelTasks { fleet, id });
         self.change(&request.request_id, &request, cancel).await?;
-        Ok(Response::new(v1::CancelTaskResponse {}))
+        Ok(v1::CancelTaskResponse {})
     }
 
     async fn approve_task(
         &self,
-        request: Request<v1::ApproveTaskRequest>,
-    ) -> Result<Response<v1::ApproveTaskResponse>, Status> {
-        let caller: Caller = Caller::of(&request)?;
-        let request: &v1::ApproveTaskRequest = request.get_ref();
+        caller: Caller,
+        request: v1::ApproveTaskRequest,
+    ) -> Result<v1::ApproveTaskResponse, Status> {
         let decide: Operation = self.decision(&caller, &request.name, true).await?;
-        self.change(&request.request_id, request, decide).await?;
-        Ok(Response::new(v1::ApproveTaskResponse {}))
+        self.change(&request.request_id, &request, decide).await?;
+        Ok(v1::ApproveTaskResponse {})
     }
 
     async fn decline_task(
         &self,
-        request: Request<v1::DeclineTaskRequest>,
-    ) -> Result<Response<v1::DeclineTaskResponse>, Status> {
-        let caller: Caller = Caller::of(&request)?;
-        let request: &v1::DeclineTaskRequest = request.get_ref();
+        caller: Caller,
+        request: v1::DeclineTaskRequest,
+    ) -> Result<v1::DeclineTaskResponse, Status> {
         let decide: Operation = self.decision(&caller, &request.name, false).await?;
-        self.change(&request.request_id, request, decide).await?;
-        Ok(Response::new(v1::DeclineTaskResponse {}))
+        self.change(&request.request_id, &request, decide).await?;
+        Ok(v1::DeclineTaskResponse {})
     }
 
     async fn retry_task(
         &self,
-        request: Request<v1::RetryTaskRequest>,
-    ) -> Result<Response<v1::RetryTaskResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        let request = request.into_inner();
+        caller: Caller,
+        request: v1::RetryTaskRequest,
+    ) -> Result<v1::RetryTaskResponse, Status> {
         let (fleet, id) = self.steered(&caller, &request.name).await?;
         let retry = Operation::RetryTasks(RetryTasks { fleet, id });
         self.change(&request.request_id, &request, retry).await?;
-        Ok(Response::new(v1::RetryTaskResponse {}))
+        Ok(v1::RetryTaskResponse {})
     }
 
     async fn cancel_tasks(
         &self,
-        request: Request<v1::CancelTasksRequest>,
-    ) -> Result<Response<v1::CancelTasksResponse>, Status> {
-        let caller: Caller = Caller::of(&request)?;
-        let request: &v1::CancelTasksRequest = request.get_ref();
+        caller: Caller,
+        request: v1::CancelTasksRequest,
+    ) -> Result<v1::CancelTasksResponse, Status> {
         let order: steer::Order<'_> = steer::Order {
             action: steer::Action::Cancel,
             filter: request.filter.as_ref(),
             validate_only: request.validate_only,
             request_id: &request.request_id,
         };
-        let report: v1::TaskReport = self.steer_tasks(&caller, order, request).await?;
-        Ok(Response::new(v1::CancelTasksResponse { report: Some(report) }))
+        let report: v1::TaskReport = self.steer_tasks(&caller, order, &request).await?;
+        Ok(v1::CancelTasksResponse { report: Some(report) })
     }
 
     async fn retry_tasks(
         &self,
-        request: Request<v1::RetryTasksRequest>,
-    ) -> Result<Response<v1::RetryTasksResponse>, Status> {
-        let caller: Caller = Caller::of(&request)?;
-        let request: &v1::RetryTasksRequest = request.get_ref();
+        caller: Caller,
+        request: v1::RetryTasksRequest,
+    ) -> Result<v1::RetryTasksResponse, Status> {
         let order: steer::Order<'_> = steer::Order {
             action: steer::Action::Retry,
             filter: request.filter.as_ref(),
             validate_only: request.validate_only,
             request_id: &request.request_id,
         };
-        let report: v1::TaskReport = self.steer_tasks(&caller, order, request).await?;
-        Ok(Response::new(v1::RetryTasksResponse { report: Some(report) }))
+        let report: v1::TaskReport = self.steer_tasks(&caller, order, &request).await?;
+        Ok(v1::RetryTasksResponse { report: Some(report) })
     }
 
     async fn list_recipients(
         &self,
-        request: Request<v1::ListRecipientsRequest>,
-    ) -> Result<Response<v1::ListRecipientsResponse>, Status> {
-        let caller = Caller::of(&request)?;
-        let request = request.into_inner();
+        caller: Caller,
+        request: v1::ListRecipientsRequest,
+    ) -> Result<v1::ListRecipientsResponse, Status> {
         let scope = Scope::parse(&request.parent, &request.recipient)?;
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| resource::parse_agent("page_token", name))?;
@@ -425,6 +421,6 @@ impl TaskService for Api {
         };
         self.read(fill).await??;
         let (recipients, next_page_token) = page.finish(|recipient| &recipient.name);
-        Ok(Response::new(v1::ListRecipientsResponse { recipients, next_page_token }))
+        Ok(v1::ListRecipientsResponse { recipients, next_page_token })
     }
 }

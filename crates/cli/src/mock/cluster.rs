@@ -136,9 +136,8 @@ impl Known {
 impl ChangeService for Cluster {
     async fn update_agent(
         &self,
-        request: Request<UpdateAgentRequest>,
-    ) -> Result<Response<UpdateAgentResponse>, Status> {
-        let request = request.into_inner();
+        request: UpdateAgentRequest,
+    ) -> Result<UpdateAgentResponse, Status> {
         let agent = request.agent.unwrap();
         let mut known = self.known();
         if !request.validate_only {
@@ -148,15 +147,14 @@ impl ChangeService for Cluster {
         let (name, fleet) = (agent.name.clone(), agent.name.rsplit_once("/agents").unwrap().0);
         let effect = known.update(fleet, vec![agent.clone()], request.validate_only).pop();
         let agent = known.agents.get(&name).cloned();
-        Ok(Response::new(UpdateAgentResponse { agent, effect, ..Default::default() }))
+        Ok(UpdateAgentResponse { agent, effect, ..Default::default() })
     }
 
     async fn update_fleet(
         &self,
-        request: Request<UpdateFleetRequest>,
-    ) -> Result<Response<UpdateFleetResponse>, Status> {
-        let UpdateFleetRequest { fleet, update_mask, validate_only, at_once, .. } =
-            request.into_inner();
+        request: UpdateFleetRequest,
+    ) -> Result<UpdateFleetResponse, Status> {
+        let UpdateFleetRequest { fleet, update_mask, validate_only, at_once, .. } = request;
         let (fleet, mut known) = (fleet.unwrap(), self.known());
         let effect = |agent: &String| ChangeEffect {
             agent: agent.clone(),
@@ -171,29 +169,20 @@ impl ChangeService for Cluster {
             known.agents.values_mut().for_each(|agent| agent.change_pending = true);
             known.begin(&fleet.name);
         }
-        Ok(Response::new(UpdateFleetResponse { fleet: Some(fleet), effects, ..Default::default() }))
+        Ok(UpdateFleetResponse { fleet: Some(fleet), effects, ..Default::default() })
     }
 
-    async fn get_change(
-        &self,
-        _: Request<GetChangeRequest>,
-    ) -> Result<Response<GetChangeResponse>, Status> {
-        Ok(Response::new(GetChangeResponse {
-            change: self.known().advance(),
-            unfinished: Vec::new(),
-        }))
+    async fn get_change(&self, _: GetChangeRequest) -> Result<GetChangeResponse, Status> {
+        Ok(GetChangeResponse { change: self.known().advance(), unfinished: Vec::new() })
     }
 
-    async fn resume_change(
-        &self,
-        _: Request<ResumeChangeRequest>,
-    ) -> Result<Response<ResumeChangeResponse>, Status> {
+    async fn resume_change(&self, _: ResumeChangeRequest) -> Result<ResumeChangeResponse, Status> {
         let mut known = self.known();
         known.calls.push("resume".into());
         let change = known.change.as_mut();
         let change = change.ok_or_else(|| Status::failed_precondition("no such change"))?;
         change.set_state(change::State::Running);
-        Ok(Response::new(ResumeChangeResponse { change: Some(change.clone()) }))
+        Ok(ResumeChangeResponse { change: Some(change.clone()) })
     }
 
     unused! {
@@ -207,13 +196,10 @@ impl ChangeService for Cluster {
 
 #[fleet_proto::service]
 impl FleetService for Cluster {
-    async fn get_fleet(
-        &self,
-        request: Request<GetFleetRequest>,
-    ) -> Result<Response<GetFleetResponse>, Status> {
-        let fleet = self.known().fleets.get(&request.into_inner().name).cloned();
+    async fn get_fleet(&self, request: GetFleetRequest) -> Result<GetFleetResponse, Status> {
+        let fleet = self.known().fleets.get(&request.name).cloned();
         let fleet = fleet.ok_or_else(|| Status::not_found("no such fleet"))?;
-        Ok(Response::new(GetFleetResponse { fleet: Some(fleet), ..Default::default() }))
+        Ok(GetFleetResponse { fleet: Some(fleet), ..Default::default() })
     }
 
     unused! {
@@ -230,30 +216,24 @@ impl AgentService for Cluster {
     type TailAgentLogsStream =
         Pin<Box<dyn Stream<Item = Result<TailAgentLogsResponse, Status>> + Send>>;
 
-    async fn get_agent(
-        &self,
-        request: Request<GetAgentRequest>,
-    ) -> Result<Response<GetAgentResponse>, Status> {
-        let agent = self.known().agents.get(&request.into_inner().name).cloned();
+    async fn get_agent(&self, request: GetAgentRequest) -> Result<GetAgentResponse, Status> {
+        let agent = self.known().agents.get(&request.name).cloned();
         let agent = agent.ok_or_else(|| Status::not_found("no such agent"))?;
-        Ok(Response::new(GetAgentResponse { agent: Some(agent) }))
+        Ok(GetAgentResponse { agent: Some(agent) })
     }
 
-    async fn list_agents(
-        &self,
-        request: Request<ListAgentsRequest>,
-    ) -> Result<Response<ListAgentsResponse>, Status> {
-        let parent = format!("{}/", request.into_inner().parent);
+    async fn list_agents(&self, request: ListAgentsRequest) -> Result<ListAgentsResponse, Status> {
+        let parent = format!("{}/", request.parent);
         let known = self.known();
         let agents = known.agents.values().filter(|it| it.name.starts_with(&parent));
         let agents = agents.cloned().collect();
-        Ok(Response::new(ListAgentsResponse { agents, ..ListAgentsResponse::default() }))
+        Ok(ListAgentsResponse { agents, ..ListAgentsResponse::default() })
     }
 
     async fn tail_agent_logs(
         &self,
-        _: Request<TailAgentLogsRequest>,
-    ) -> Result<Response<Self::TailAgentLogsStream>, Status> {
+        _: TailAgentLogsRequest,
+    ) -> Result<Self::TailAgentLogsStream, Status> {
         Err(Status::unimplemented(""))
     }
 
@@ -280,10 +260,7 @@ impl WaitService for Cluster {
     type WatchWaitStream = Pin<Box<dyn Stream<Item = Result<WatchWaitResponse, Status>> + Send>>;
 
     /// Has no room, so that the caller polls, which advances the change.
-    async fn watch_wait(
-        &self,
-        _: Request<WatchWaitRequest>,
-    ) -> Result<Response<Self::WatchWaitStream>, Status> {
+    async fn watch_wait(&self, _: WatchWaitRequest) -> Result<Self::WatchWaitStream, Status> {
         Err(Status::resource_exhausted("too many waits"))
     }
 

@@ -20,7 +20,7 @@ use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior},
 };
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use crate::{
     network::{
@@ -211,18 +211,15 @@ impl LeaderLink {
 
 #[fleet_proto::service]
 impl LeaderService for LeaderLink {
-    async fn get_revision(
-        &self,
-        _: Request<GetRevisionRequest>,
-    ) -> Result<Response<GetRevisionResponse>, Status> {
-        Ok(Response::new(GetRevisionResponse { revision: self.own_revision().await? }))
+    async fn get_revision(&self, _: GetRevisionRequest) -> Result<GetRevisionResponse, Status> {
+        Ok(GetRevisionResponse { revision: self.own_revision().await? })
     }
 
     async fn record_access(
         &self,
-        request: Request<RecordAccessRequest>,
-    ) -> Result<Response<RecordAccessResponse>, Status> {
-        self.pass_on(request.into_inner()).await?;
-        Ok(Response::new(RecordAccessResponse {}))
+        request: RecordAccessRequest,
+    ) -> Result<RecordAccessResponse, Status> {
+        self.pass_on(request).await?;
+        Ok(RecordAccessResponse {})
     }
 }

@@ -202,11 +202,11 @@ impl LeaseService for Service {
     async fn report_fault(
         &self,
         request: Request<ReportFaultRequest>,
-    ) -> Result<Response<ReportFaultResponse>, Status> {
+    ) -> Result<ReportFaultResponse, Status> {
         let Some(Principal::Node(node)) = request.extensions().get() else {
             return Err(Status::permission_denied("only a node reports its faults"));
         };
         self.leases.reports.note_failed_disk(*node, &request.get_ref().failed_disk);
-        Ok(Response::new(ReportFaultResponse {}))
+        Ok(ReportFaultResponse {})
     }
 }

@@ -18,7 +18,7 @@ use fleet_proto::host::{
 use fleet_types::{AgentId, TaskId};
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::{CopyBarrier, attempt_log::AttemptLog, delivery::Delivery};
 use crate::{
@@ -102,11 +102,7 @@ impl Attempts {
 
 #[fleet_proto::service]
 impl AttemptService for Attempts {
-    async fn run_attempt(
-        &self,
-        request: Request<RunAttemptRequest>,
-    ) -> Result<Response<RunAttemptResponse>, Status> {
-        let request = request.into_inner();
+    async fn run_attempt(&self, request: RunAttemptRequest) -> Result<RunAttemptResponse, Status> {
         self.host.check_leader(request.addressee).await?;
         let must_stop = request.must_stop;
         let mut slot = self.slot(request)?;
@@ -117,14 +113,11 @@ impl AttemptService for Attempts {
             Ok(ended) => ended.map_err(unavailable)?.clone(),
             Err(_) => None,
         };
-        Ok(Response::new(end.unwrap_or_default()))
+        Ok(end.unwrap_or_default())
     }
 
-    async fn secure_home(
-        &self,
-        request: Request<SecureHomeRequest>,
-    ) -> Result<Response<SecureHomeResponse>, Status> {
-        let SecureHomeRequest { agent, generation, is_copy } = request.into_inner();
+    async fn secure_home(&self, request: SecureHomeRequest) -> Result<SecureHomeResponse, Status> {
+        let SecureHomeRequest { agent, generation, is_copy } = request;
         let id = parse_agent(&agent)?;
         let homes = self.host.homes();
         if is_copy {
@@ -143,27 +136,24 @@ impl AttemptService for Attempts {
                 homes.sync_home(&id).await.map_err(unavailable)?;
             }
         }
-        Ok(Response::new(SecureHomeResponse {}))
+        Ok(SecureHomeResponse {})
     }
 
-    async fn read_work(
-        &self,
-        request: Request<ReadWorkRequest>,
-    ) -> Result<Response<ReadWorkResponse>, Status> {
-        let id: AgentId = parse_agent(&request.get_ref().agent)?;
-        Ok(Response::new(self.host.work_of(&id).await.unwrap_or_default()))
+    async fn read_work(&self, request: ReadWorkRequest) -> Result<ReadWorkResponse, Status> {
+        let id: AgentId = parse_agent(&request.agent)?;
+        Ok(self.host.work_of(&id).await.unwrap_or_default())
     }
 
     async fn read_task_log(
         &self,
-        request: Request<ReadTaskLogRequest>,
-    ) -> Result<Response<ReadTaskLogResponse>, Status> {
-        let ReadTaskLogRequest { task, offset, is_restricted } = request.into_inner();
+        request: ReadTaskLogRequest,
+    ) -> Result<ReadTaskLogResponse, Status> {
+        let ReadTaskLogRequest { task, offset, is_restricted } = request;
         if is_restricted && self.logs.lacks_masked(TaskId(task)) {
-            return Ok(Response::new(ReadTaskLogResponse::default()));
+            return Ok(ReadTaskLogResponse::default());
         }
         let data =
             self.logs.read(TaskId(task), offset, is_restricted).await.map_err(unavailable)?;
-        Ok(Response::new(ReadTaskLogResponse { data, is_masked: is_restricted }))
+        Ok(ReadTaskLogResponse { data, is_masked: is_restricted })
     }
 }

@@ -12,7 +12,7 @@ use fleet_runtime::shares::on_thread;
 use fleet_types::{AgentId, FleetName};
 use futures::{StreamExt, stream};
 use tokio::runtime::Handle;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 use super::{Answers, masked_log::MaskedLog, refused};
 use crate::{
@@ -164,10 +164,7 @@ impl Logs {
 impl LogService for Logs {
     type TailLogsStream = Answers<TailLogsResponse>;
 
-    async fn tail_logs(
-        &self,
-        request: Request<TailLogsRequest>,
-    ) -> Result<Response<Self::TailLogsStream>, Status> {
-        Ok(Response::new(self.tail(request.into_inner()).await?))
+    async fn tail_logs(&self, request: TailLogsRequest) -> Result<Self::TailLogsStream, Status> {
+        self.tail(request).await
     }
 }

@@ -33,7 +33,7 @@ use fleet_runtime::{
 };
 use fleet_types::{AgentId, FleetName, TaskId, limits::TASK_TEXT_BYTES_MAX};
 use tokio::time::sleep;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 /// Directory below the data directory that says for each agent how far its folder is filled. A new
 /// leader relies on these marks, so they lie where the agent cannot change them.
@@ -44,8 +44,6 @@ const SWEEP_PAUSE: Duration = Duration::from_secs(600);
 /// threads of `on_thread` would not do, because the paused clock of tests does not wait for them.
 const THREADS_MAX: usize = 16;
 const FLEET_THREADS_MAX: usize = 8;
-
-type Answer<T> = Result<Response<T>, Status>;
 
 /// The latest attempt of an agent.
 #[derive(Default)]
@@ -289,8 +287,8 @@ impl TaskFiles {
         &self,
         fleet: Option<FleetName>,
         work: impl FnOnce(&Disk) -> io::Result<T> + Send + 'static,
-    ) -> Answer<T> {
-        self.on_disk(fleet, work).await.map(Response::new).map_err(|error| {
+    ) -> Result<T, Status> {
+        self.on_disk(fleet, work).await.map_err(|error| {
             let code: Code = match error.kind() {
                 ErrorKind::NotFound => Code::NotFound,
                 ErrorKind::InvalidData => Code::DataLoss,
@@ -423,9 +421,9 @@ impl TaskFolder {
 impl TaskFileService for TaskFiles {
     async fn write_upload(
         &self,
-        request: Request<WriteUploadRequest>,
-    ) -> Answer<WriteUploadResponse> {
-        let WriteUploadRequest { fleet, upload, offset, data } = request.into_inner();
+        request: WriteUploadRequest,
+    ) -> Result<WriteUploadResponse, Status> {
+        let WriteUploadRequest { fleet, upload, offset, data } = request;
         self.answer(fleet.parse().ok(), move |disk| {
             disk.inputs.write(&parse(&fleet)?, upload, offset, &data)?;
             Ok(WriteUploadResponse {})
@@ -435,9 +433,9 @@ impl TaskFileService for TaskFiles {
 
     async fn commit_upload(
         &self,
-        request: Request<CommitUploadRequest>,
-    ) -> Answer<CommitUploadResponse> {
-        let CommitUploadRequest { fleet, upload, key, files } = request.into_inner();
+        request: CommitUploadRequest,
+    ) -> Result<CommitUploadResponse, Status> {
+        let CommitUploadRequest { fleet, upload, key, files } = request;
         self.answer(fleet.parse().ok(), move |disk| {
             let archive: Archive = disk.inputs.commit(&parse(&fleet)?, upload, key, &files)?;
             Ok(CommitUploadResponse { archive: Some(archive.describe(key)) })
@@ -445,15 +443,15 @@ impl TaskFileService for TaskFiles {
         .await
     }
 
-    async fn list_inputs(&self, _: Request<ListInputsRequest>) -> Answer<ListInputsResponse> {
+    async fn list_inputs(&self, _: ListInputsRequest) -> Result<ListInputsResponse, Status> {
         self.answer(None, |disk| Ok(ListInputsResponse { keys: disk.inputs.keys()? })).await
     }
 
     async fn retain_inputs(
         &self,
-        request: Request<RetainInputsRequest>,
-    ) -> Answer<RetainInputsResponse> {
-        let RetainInputsRequest { needed, spare } = request.into_inner();
+        request: RetainInputsRequest,
+    ) -> Result<RetainInputsResponse, Status> {
+        let RetainInputsRequest { needed, spare } = request;
         let now: SystemTime = SystemTime::now();
         self.answer(None, move |disk| {
             disk.inputs.retain(&needed.into_iter().collect(), &spare.into_iter().collect(), now)?;
@@ -464,15 +462,15 @@ impl TaskFileService for TaskFiles {
 
     async fn read_archive(
         &self,
-        request: Request<ReadArchiveRequest>,
-    ) -> Answer<ReadArchiveResponse> {
-        let fleet: Option<FleetName> = request.get_ref().fleet.parse().ok();
-        self.answer(fleet, move |disk| disk.read(request.get_ref())).await
+        request: ReadArchiveRequest,
+    ) -> Result<ReadArchiveResponse, Status> {
+        let fleet: Option<FleetName> = request.fleet.parse().ok();
+        self.answer(fleet, move |disk| disk.read(&request)).await
     }
 
-    async fn fill_folder(&self, request: Request<FillFolderRequest>) -> Answer<FillFolderResponse> {
-        let agent: Option<AgentId> = request.get_ref().agent.parse().ok();
-        self.answer(agent.map(|it| it.fleet), move |disk| disk.fill(request.get_ref())).await
+    async fn fill_folder(&self, request: FillFolderRequest) -> Result<FillFolderResponse, Status> {
+        let agent: Option<AgentId> = request.agent.parse().ok();
+        self.answer(agent.map(|it| it.fleet), move |disk| disk.fill(&request)).await
     }
 }
 

@@ -8,7 +8,7 @@ use fleet_proto::host::{
     model_entry_service_server::ModelEntryService,
 };
 use fleet_types::{AgentId, Timestamp};
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::{Entry, counters::Counters};
 
@@ -29,34 +29,23 @@ fn spread_setting(request: &mut SetRoutesRequest) {
 
 #[fleet_proto::service]
 impl ModelEntryService for Entry {
-    async fn set_routes(
-        &self,
-        request: Request<SetRoutesRequest>,
-    ) -> Result<Response<SetRoutesResponse>, Status> {
-        let mut request = request.into_inner();
+    async fn set_routes(&self, mut request: SetRoutesRequest) -> Result<SetRoutesResponse, Status> {
         self.backend.check_leader(request.addressee).await?;
         spread_setting(&mut request);
         if self.routes.borrow().is_none() {
             self.failures.restore(&request);
         }
         self.routes.send_replace(Some(Arc::new(request)));
-        Ok(Response::new(SetRoutesResponse {}))
+        Ok(SetRoutesResponse {})
     }
 
-    async fn try_model(
-        &self,
-        request: Request<TryModelRequest>,
-    ) -> Result<Response<TryModelResponse>, Status> {
-        let trial = Box::pin(self.try_route(request.into_inner())).await;
+    async fn try_model(&self, request: TryModelRequest) -> Result<TryModelResponse, Status> {
+        let trial = Box::pin(self.try_route(request)).await;
         let trial = trial.ok_or_else(|| Status::invalid_argument("the request lacks its route"))?;
-        Ok(Response::new(TryModelResponse { trial: Some(trial) }))
+        Ok(TryModelResponse { trial: Some(trial) })
     }
 
-    async fn make_call(
-        &self,
-        request: Request<MakeCallRequest>,
-    ) -> Result<Response<MakeCallResponse>, Status> {
-        let request: MakeCallRequest = request.into_inner();
+    async fn make_call(&self, request: MakeCallRequest) -> Result<MakeCallResponse, Status> {
         let only_check: bool = request.only_check;
         let making = async {
             self.backend.check_leader(request.addressee).await?;
@@ -65,30 +54,25 @@ impl ModelEntryService for Entry {
         };
         match Box::pin(making).await {
             // Nothing has left, but the leader could not tell an error from a broken connection.
-            Err(_) if !only_check => Ok(Response::new(MakeCallResponse::default())),
-            made => made.map(Response::new),
+            Err(_) if !only_check => Ok(MakeCallResponse::default()),
+            made => made,
         }
     }
 
-    async fn tell_outcome(
-        &self,
-        request: Request<TellOutcomeRequest>,
-    ) -> Result<Response<TellOutcomeResponse>, Status> {
-        let note: TellOutcomeRequest = request.into_inner();
+    async fn tell_outcome(&self, note: TellOutcomeRequest) -> Result<TellOutcomeResponse, Status> {
         let bot = parse_bot(&note.agent)?;
         if note.is_for_owner {
             self.backend.tell_owner(&bot, note.text, note.request_id).await?;
-            return Ok(Response::new(TellOutcomeResponse::default()));
+            return Ok(TellOutcomeResponse::default());
         }
-        self.backend.resume(&bot, note).await.map(Response::new)
+        self.backend.resume(&bot, note).await
     }
 
     async fn read_counters(
         &self,
-        request: Request<ReadCountersRequest>,
-    ) -> Result<Response<ReadCountersResponse>, Status> {
-        let ReadCountersRequest { addressee, run, version, now_ms, purged_fleets } =
-            request.into_inner();
+        request: ReadCountersRequest,
+    ) -> Result<ReadCountersResponse, Status> {
+        let ReadCountersRequest { addressee, run, version, now_ms, purged_fleets } = request;
         self.backend.check_leader(addressee).await?;
         self.counters.follow_clock(Timestamp(now_ms));
         fleet_runtime::clock::set_told(Timestamp(now_ms));
@@ -103,7 +87,7 @@ impl ModelEntryService for Entry {
         self.search_warnings.check_new_bots(&self.backend, &routes);
         failing_routes.extend(self.search_warnings.reports());
         failing_routes.extend(self.tcp_problems.reports(&routes));
-        Ok(Response::new(ReadCountersResponse {
+        Ok(ReadCountersResponse {
             problem,
             failing_routes,
             failed_calls: self.failures.failed_calls(),
@@ -112,7 +96,7 @@ impl ModelEntryService for Entry {
             trial_steps: self.trial_steps(),
             reserved: self.budgets.reserved(),
             ..self.counters.since(run, version)
-        }))
+        })
     }
 }
 

@@ -542,7 +542,7 @@ impl AccessService for Agents {
     async fn link_channel(
         &self,
         request: Request<LinkChannelRequest>,
-    ) -> Result<Response<Self::LinkChannelStream>, Status> {
+    ) -> Result<Self::LinkChannelStream, Status> {
         let asked: &LinkChannelRequest = request.get_ref();
         let link = |id: AgentId, answering: Answering| {
             let begun = async move {
@@ -555,7 +555,7 @@ impl AccessService for Agents {
             };
             begun.boxed()
         };
-        Ok(Response::new(self.reach(&asked.name, request.metadata(), link).await?))
+        self.reach(&asked.name, request.metadata(), link).await
     }
 
     async fn list_waiting_persons(

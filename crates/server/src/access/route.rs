@@ -31,7 +31,7 @@ use fleet_raft::Node;
 use fleet_types::{AgentId, NodeId};
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
-use tonic::{Code, Request, Response, Status, transport::Channel};
+use tonic::{Code, Status, transport::Channel};
 
 /// Connections to each node. Every open connection to an agent occupies one of the limited number
 /// of streams of a connection.
@@ -236,13 +236,10 @@ pub struct RouteAnswers(pub Arc<Routes>);
 
 #[fleet_proto::service]
 impl RouteService for RouteAnswers {
-    async fn find_agent(
-        &self,
-        request: Request<FindAgentRequest>,
-    ) -> Result<Response<FindAgentResponse>, Status> {
-        let key = request.into_inner().agent.unwrap_or_default();
+    async fn find_agent(&self, request: FindAgentRequest) -> Result<FindAgentResponse, Status> {
+        let key = request.agent.unwrap_or_default();
         let id = parse_agent(&key.fleet, &key.agent);
         let id = id.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(self.0.find(&id).await?))
+        self.0.find(&id).await
     }
 }

@@ -20,7 +20,7 @@ use fleet_runtime::clock;
 use fleet_types::NodeName;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 use super::encryption;
 
@@ -78,52 +78,40 @@ fn limited(addresses: Vec<String>) -> Result<Vec<String>, Status> {
 
 #[fleet_proto::service]
 impl MachineService for Service {
-    async fn try_ports(
-        &self,
-        request: Request<TryPortsRequest>,
-    ) -> Result<Response<TryPortsResponse>, Status> {
-        let addresses = limited(request.into_inner().addresses)?;
+    async fn try_ports(&self, request: TryPortsRequest) -> Result<TryPortsResponse, Status> {
+        let addresses = limited(request.addresses)?;
         let time_ms = clock::now().0;
         let blocked = try_ports(addresses).await;
         let node_display_name = self.name.to_string();
         let own_certificate = self.own_certificate.borrow().clone();
-        Ok(Response::new(TryPortsResponse { blocked, time_ms, node_display_name, own_certificate }))
+        Ok(TryPortsResponse { blocked, time_ms, node_display_name, own_certificate })
     }
 
-    async fn echo(&self, request: Request<EchoRequest>) -> Result<Response<EchoResponse>, Status> {
-        Ok(Response::new(EchoResponse { payload: request.into_inner().payload }))
+    async fn echo(&self, request: EchoRequest) -> Result<EchoResponse, Status> {
+        Ok(EchoResponse { payload: request.payload })
     }
 
-    async fn try_node(
-        &self,
-        request: Request<TryNodeRequest>,
-    ) -> Result<Response<TryNodeResponse>, Status> {
-        Ok(Response::new(self.witness.try_node(request.into_inner()).await))
+    async fn try_node(&self, request: TryNodeRequest) -> Result<TryNodeResponse, Status> {
+        Ok(self.witness.try_node(request).await)
     }
 
-    async fn get_schema(
-        &self,
-        request: Request<GetSchemaRequest>,
-    ) -> Result<Response<GetSchemaResponse>, Status> {
-        let GetSchemaRequest { runtime, version } = request.into_inner();
+    async fn get_schema(&self, request: GetSchemaRequest) -> Result<GetSchemaResponse, Status> {
+        let GetSchemaRequest { runtime, version } = request;
         let host = self.agents.clone();
         let read = move || host.runtimes().read_schema(&runtime, &version).unwrap_or_default();
         let schema_json = tokio::task::spawn_blocking(read).await.map_err(std::io::Error::other)?;
-        Ok(Response::new(GetSchemaResponse { schema_json }))
+        Ok(GetSchemaResponse { schema_json })
     }
 
     async fn try_providers(
         &self,
-        request: Request<TryProvidersRequest>,
-    ) -> Result<Response<TryProvidersResponse>, Status> {
-        let unreached = try_providers(limited(request.into_inner().addresses)?).await;
-        Ok(Response::new(TryProvidersResponse { unreached }))
+        request: TryProvidersRequest,
+    ) -> Result<TryProvidersResponse, Status> {
+        let unreached = try_providers(limited(request.addresses)?).await;
+        Ok(TryProvidersResponse { unreached })
     }
 
-    async fn read_load(
-        &self,
-        _: Request<ReadLoadRequest>,
-    ) -> Result<Response<ReadLoadResponse>, Status> {
+    async fn read_load(&self, _: ReadLoadRequest) -> Result<ReadLoadResponse, Status> {
         let host = self.agents.clone();
         let disks = [("data", self.data.clone()), ("homes", HOMES.into())];
         let measure = move || {
@@ -134,13 +122,10 @@ impl MachineService for Service {
             ReadLoadResponse { disks_free: free.collect(), folders, ..host.measure() }
         };
         let load = tokio::task::spawn_blocking(measure).await;
-        load.map(Response::new).map_err(|_| Status::unavailable("the node is stopping"))
+        load.map_err(|_| Status::unavailable("the node is stopping"))
     }
 
-    async fn get_readiness(
-        &self,
-        _: Request<GetReadinessRequest>,
-    ) -> Result<Response<GetReadinessResponse>, Status> {
+    async fn get_readiness(&self, _: GetReadinessRequest) -> Result<GetReadinessResponse, Status> {
         let agents = self.host.agents();
         let unassigned = agents.is_none().then_some("the leader has not sent the node's agents");
         let agents = agents.unwrap_or_default();
@@ -148,7 +133,7 @@ impl MachineService for Service {
             let state = state.as_str_name().trim_start_matches("STATE_");
             format!("{agent} ({})", state.to_lowercase().replace('_', "-"))
         });
-        Ok(Response::new(GetReadinessResponse {
+        Ok(GetReadinessResponse {
             version: self.version.into(),
             is_replaced: is_replaced(),
             absence: self.absence().or(unassigned).unwrap_or_default().into(),
@@ -156,6 +141,6 @@ impl MachineService for Service {
             agents_awaited: count(agents.awaited.len()),
             first_awaited: first_awaited.collect(),
             agents_parked: count(agents.parked_before),
-        }))
+        })
     }
 }

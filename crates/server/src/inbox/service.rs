@@ -246,7 +246,7 @@ impl InboxService for Service {
     async fn store_request(
         &self,
         request: Request<StoreRequestRequest>,
-    ) -> Result<Response<StoreRequestResponse>, Status> {
+    ) -> Result<StoreRequestResponse, Status> {
         let storing = async {
             match self.leader(&request)? {
                 Some(mut leader) => {
@@ -256,13 +256,13 @@ impl InboxService for Service {
             }
         };
         self.until_election(Box::pin(storing)).await?;
-        Ok(Response::new(StoreRequestResponse {}))
+        Ok(StoreRequestResponse {})
     }
 
     async fn hold_call(
         &self,
         request: Request<HoldCallRequest>,
-    ) -> Result<Response<HoldCallResponse>, Status> {
+    ) -> Result<HoldCallResponse, Status> {
         let asked: &HoldCallRequest = request.get_ref();
         let bot: AgentId = self.bot_of(&request, &asked.agent)?;
         let holding = async {
@@ -271,13 +271,13 @@ impl InboxService for Service {
                 None => self.api.hold_call(&bot, &asked.call.clone().unwrap_or_default()).await,
             }
         };
-        self.until_election(Box::pin(holding)).await.map(Response::new)
+        self.until_election(Box::pin(holding)).await
     }
 
     async fn drop_calls(
         &self,
         request: Request<DropCallsRequest>,
-    ) -> Result<Response<DropCallsResponse>, Status> {
+    ) -> Result<DropCallsResponse, Status> {
         let asked: &DropCallsRequest = request.get_ref();
         let bot: AgentId = self.bot_of(&request, &asked.agent)?;
         let dropping = async {
@@ -287,13 +287,13 @@ impl InboxService for Service {
             }
         };
         self.until_election(Box::pin(dropping)).await?;
-        Ok(Response::new(DropCallsResponse {}))
+        Ok(DropCallsResponse {})
     }
 
     async fn record_erasure(
         &self,
         request: Request<RecordErasureRequest>,
-    ) -> Result<Response<RecordErasureResponse>, Status> {
+    ) -> Result<RecordErasureResponse, Status> {
         let asked: &RecordErasureRequest = request.get_ref();
         let bot: AgentId = self.bot_of(&request, &asked.agent)?;
         let recording = async {
@@ -302,13 +302,13 @@ impl InboxService for Service {
                 None => self.api.record_erasure(&bot, asked).await,
             }
         };
-        self.until_election(Box::pin(recording)).await.map(Response::new)
+        self.until_election(Box::pin(recording)).await
     }
 
     async fn record_protection(
         &self,
         request: Request<RecordProtectionRequest>,
-    ) -> Result<Response<RecordProtectionResponse>, Status> {
+    ) -> Result<RecordProtectionResponse, Status> {
         let asked: &RecordProtectionRequest = request.get_ref();
         let bot: AgentId = self.bot_of(&request, &asked.agent)?;
         let recording = async {
@@ -319,13 +319,13 @@ impl InboxService for Service {
                 None => self.api.record_protection(&bot, asked).await,
             }
         };
-        self.until_election(Box::pin(recording)).await.map(Response::new)
+        self.until_election(Box::pin(recording)).await
     }
 
     async fn list_erasures(
         &self,
         request: Request<ListErasuresRequest>,
-    ) -> Result<Response<ListErasuresResponse>, Status> {
+    ) -> Result<ListErasuresResponse, Status> {
         let asked: &ListErasuresRequest = request.get_ref();
         let bot: AgentId = self.bot_of(&request, &asked.agent)?;
         let listing = async {
@@ -334,19 +334,19 @@ impl InboxService for Service {
                 None => self.api.list_erasures(&bot, &asked.earlier_agent).await,
             }
         };
-        self.until_election(Box::pin(listing)).await.map(Response::new)
+        self.until_election(Box::pin(listing)).await
     }
 
     async fn report_failures(
         &self,
         request: Request<ReportFailuresRequest>,
-    ) -> Result<Response<ReportFailuresResponse>, Status> {
+    ) -> Result<ReportFailuresResponse, Status> {
         match self.leader(&request)? {
             Some(mut leader) => {
                 drop(leader.report_failures(forwarded(request.into_inner())).await?)
             }
             None => self.count(request.into_inner()).await?,
         }
-        Ok(Response::new(ReportFailuresResponse {}))
+        Ok(ReportFailuresResponse {})
     }
 }

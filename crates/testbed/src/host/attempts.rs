@@ -15,13 +15,9 @@ use futures::{
 };
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
-use super::{
-    ScriptedHost, State,
-    agent::Process,
-    service::{Answer, no_files},
-};
+use super::{ScriptedHost, State, agent::Process, service::no_files};
 use crate::script::Outcome;
 
 /// The latest attempt of an agent.
@@ -102,8 +98,7 @@ impl ScriptedHost {
 
 #[fleet_proto::service]
 impl AttemptService for ScriptedHost {
-    async fn run_attempt(&self, request: Request<RunAttemptRequest>) -> Answer<RunAttemptResponse> {
-        let request: RunAttemptRequest = request.into_inner();
+    async fn run_attempt(&self, request: RunAttemptRequest) -> Result<RunAttemptResponse, Status> {
         self.check_leader(request.addressee).await?;
         let must_stop: bool = request.must_stop;
         let attempt: Attempt = self.attempt(request)?;
@@ -112,26 +107,26 @@ impl AttemptService for ScriptedHost {
         }
         let end: RunAttemptResponse = timeout(ATTEMPT_POLL, attempt.end).await.unwrap_or_default();
         self.connected().await;
-        Ok(Response::new(end))
+        Ok(end)
     }
 
-    async fn secure_home(&self, request: Request<SecureHomeRequest>) -> Answer<SecureHomeResponse> {
+    async fn secure_home(&self, request: SecureHomeRequest) -> Result<SecureHomeResponse, Status> {
         self.connected().await;
-        let SecureHomeRequest { agent, generation, is_copy } = request.into_inner();
+        let SecureHomeRequest { agent, generation, is_copy } = request;
         if is_copy && self.update_copy(&parse_agent(&agent)?) != Some(generation) {
             return Err(Status::unavailable("this node keeps no copy of the HOME"));
         }
-        Ok(Response::new(SecureHomeResponse {}))
+        Ok(SecureHomeResponse {})
     }
 
-    async fn read_work(&self, request: Request<ReadWorkRequest>) -> Answer<ReadWorkResponse> {
+    async fn read_work(&self, request: ReadWorkRequest) -> Result<ReadWorkResponse, Status> {
         self.connected().await;
-        let id: AgentId = parse_agent(&request.get_ref().agent)?;
+        let id: AgentId = parse_agent(&request.agent)?;
         let work: String = self.world.scripts.with(&id, |script| script.work.clone());
-        Ok(Response::new(ReadWorkResponse { work, pause_ms: 2_500 }))
+        Ok(ReadWorkResponse { work, pause_ms: 2_500 })
     }
 
-    async fn read_task_log(&self, _: Request<ReadTaskLogRequest>) -> Answer<ReadTaskLogResponse> {
+    async fn read_task_log(&self, _: ReadTaskLogRequest) -> Result<ReadTaskLogResponse, Status> {
         no_files()
     }
 }

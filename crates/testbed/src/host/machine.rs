@@ -7,9 +7,9 @@ use fleet_proto::{
     v1::InstalledRuntime,
 };
 use fleet_types::NodeId;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
-use super::{ScriptedHost, lease::installed, service::Answer};
+use super::{ScriptedHost, lease::installed};
 
 /// The faults of a machine whose daemon runs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,7 +36,7 @@ pub struct Sickness {
     pub sync_ms: u64,
 }
 
-fn no_machine<T>() -> Answer<T> {
+fn no_machine<T>() -> Result<T, Status> {
     Err(Status::unimplemented("a scripted host has no machine"))
 }
 
@@ -87,17 +87,16 @@ impl ScriptedHost {
 impl MachineService for ScriptedHost {
     async fn get_schema(
         &self,
-        _: Request<host::GetSchemaRequest>,
-    ) -> Answer<host::GetSchemaResponse> {
-        Ok(Response::new(host::GetSchemaResponse::default()))
+        _: host::GetSchemaRequest,
+    ) -> Result<host::GetSchemaResponse, Status> {
+        Ok(host::GetSchemaResponse::default())
     }
 
     async fn try_node(
         &self,
-        request: Request<host::TryNodeRequest>,
-    ) -> Answer<host::TryNodeResponse> {
+        request: host::TryNodeRequest,
+    ) -> Result<host::TryNodeResponse, Status> {
         self.connected().await;
-        let request = request.into_inner();
         let node = NodeId(request.node_id);
         let other = self.sickness_of(node);
         let mut response = host::TryNodeResponse::default();
@@ -114,54 +113,54 @@ impl MachineService for ScriptedHost {
             response.blocked = self.find_blocked(ports.into()).await;
             response.set_echoed(Echoed::Returned);
         }
-        Ok(Response::new(response))
+        Ok(response)
     }
 
     async fn try_providers(
         &self,
-        request: Request<host::TryProvidersRequest>,
-    ) -> Answer<host::TryProvidersResponse> {
+        request: host::TryProvidersRequest,
+    ) -> Result<host::TryProvidersResponse, Status> {
         self.connected().await;
-        let addresses = request.into_inner().addresses.into_iter();
+        let addresses = request.addresses.into_iter();
         let is_cut = |address: &String| {
             self.sickness().lacks_uplink || self.world.scripts.lacks_provider(self.me.node, address)
         };
         let unreached = addresses.filter(is_cut).map(unanswered).collect();
-        Ok(Response::new(host::TryProvidersResponse { unreached }))
+        Ok(host::TryProvidersResponse { unreached })
     }
 
-    async fn read_load(&self, _: Request<host::ReadLoadRequest>) -> Answer<host::ReadLoadResponse> {
+    async fn read_load(&self, _: host::ReadLoadRequest) -> Result<host::ReadLoadResponse, Status> {
         self.connected().await;
         let Sickness { is_disk_full, sync_ms, holds_back, .. } = self.sickness();
-        Ok(Response::new(host::ReadLoadResponse {
+        Ok(host::ReadLoadResponse {
             full_disk: is_disk_full
                 .then(|| r#"/var/lib/fleets shares its disk with "/dump""#.into()),
             sync_ms: Some(sync_ms),
             held_back: holds_back.map(|it| (it.into(), "turns".into())).into_iter().collect(),
             ..Default::default()
-        }))
+        })
     }
 
     async fn try_ports(
         &self,
-        request: Request<host::TryPortsRequest>,
-    ) -> Answer<host::TryPortsResponse> {
-        Ok(Response::new(host::TryPortsResponse {
-            blocked: self.find_blocked(request.into_inner().addresses).await,
+        request: host::TryPortsRequest,
+    ) -> Result<host::TryPortsResponse, Status> {
+        Ok(host::TryPortsResponse {
+            blocked: self.find_blocked(request.addresses).await,
             time_ms: fleet_runtime::clock::now().0,
             node_display_name: self.me.name.to_string(),
             own_certificate: None,
-        }))
+        })
     }
 
-    async fn echo(&self, _: Request<host::EchoRequest>) -> Answer<host::EchoResponse> {
+    async fn echo(&self, _: host::EchoRequest) -> Result<host::EchoResponse, Status> {
         no_machine()
     }
 
     async fn get_readiness(
         &self,
-        _: Request<host::GetReadinessRequest>,
-    ) -> Answer<host::GetReadinessResponse> {
+        _: host::GetReadinessRequest,
+    ) -> Result<host::GetReadinessResponse, Status> {
         no_machine()
     }
 }

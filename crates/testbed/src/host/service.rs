@@ -9,13 +9,11 @@ use fleet_proto::host::{
 };
 use futures::{StreamExt, stream};
 use tokio_stream::wrappers::{BroadcastStream, WatchStream};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use super::ScriptedHost;
 
-pub(super) type Answer<T> = Result<Response<T>, Status>;
-
-pub(super) fn no_files<T>() -> Answer<T> {
+pub(super) fn no_files<T>() -> Result<T, Status> {
     Err(Status::unimplemented("a scripted host has no files"))
 }
 
@@ -29,18 +27,17 @@ impl AgentHostService for ScriptedHost {
     type WatchObservedStream = Answers<WatchObservedResponse>;
     type ExportHomeStream = Answers<host::ExportHomeResponse>;
 
-    async fn assign(&self, request: Request<AssignRequest>) -> Answer<AssignResponse> {
-        let request: AssignRequest = request.into_inner();
+    async fn assign(&self, request: AssignRequest) -> Result<AssignResponse, Status> {
         self.admit(request.term, request.node_id, request.epoch).await?;
         self.follow(request).map_err(|error| refusal_for_leader(&error))?;
-        Ok(Response::new(AssignResponse {}))
+        Ok(AssignResponse {})
     }
 
     async fn watch_observed(
         &self,
-        request: Request<WatchObservedRequest>,
-    ) -> Answer<Self::WatchObservedStream> {
-        let WatchObservedRequest { term, node_id, epoch } = request.into_inner();
+        request: WatchObservedRequest,
+    ) -> Result<Self::WatchObservedStream, Status> {
+        let WatchObservedRequest { term, node_id, epoch } = request;
         self.admit(term, node_id, epoch).await?;
         let (all, changes) = self.observed.watch();
         let mut first: Vec<WatchObservedResponse> = all.into_iter().map(report).collect();
@@ -63,96 +60,93 @@ impl AgentHostService for ScriptedHost {
                 change.map_err(|_| Status::out_of_range("too slow; watch again"))
             }
         });
-        Ok(Response::new(stream::iter(first).map(Ok).chain(rest).boxed()))
+        Ok(stream::iter(first).map(Ok).chain(rest).boxed())
     }
 
-    async fn sync_homes(&self, request: Request<SyncHomesRequest>) -> Answer<SyncHomesResponse> {
-        let request: SyncHomesRequest = request.into_inner();
+    async fn sync_homes(&self, request: SyncHomesRequest) -> Result<SyncHomesResponse, Status> {
         self.admit(request.term, request.node_id, request.epoch).await?;
         self.erase_purged(&request);
         self.keep_copies(&request);
         self.update_copies();
         let missing = self.state().missing.values().cloned().collect();
-        Ok(Response::new(SyncHomesResponse {
+        Ok(SyncHomesResponse {
             purged: request.purges,
             missing,
             homes: self.report_homes(),
             purged_fleets: request.fleet_purges,
             ..Default::default()
-        }))
+        })
     }
 
     async fn sync_builds(
         &self,
-        _: Request<host::SyncBuildsRequest>,
-    ) -> Answer<host::SyncBuildsResponse> {
+        _: host::SyncBuildsRequest,
+    ) -> Result<host::SyncBuildsResponse, Status> {
         no_files()
     }
 
     async fn list_points(
         &self,
-        _: Request<host::ListPointsRequest>,
-    ) -> Answer<host::ListPointsResponse> {
+        _: host::ListPointsRequest,
+    ) -> Result<host::ListPointsResponse, Status> {
         let point = |name: &str| host::Point { name: name.into(), ..Default::default() };
-        Ok(Response::new(host::ListPointsResponse {
-            points: ["sound", "damaged"].map(point).into(),
-        }))
+        Ok(host::ListPointsResponse { points: ["sound", "damaged"].map(point).into() })
     }
 
-    async fn tidy_home(&self, _: Request<host::TidyHomeRequest>) -> Answer<host::TidyHomeResponse> {
+    async fn tidy_home(&self, _: host::TidyHomeRequest) -> Result<host::TidyHomeResponse, Status> {
         no_files()
     }
 
     async fn restore_point(
         &self,
-        request: Request<host::RestorePointRequest>,
-    ) -> Answer<host::RestorePointResponse> {
-        if request.get_ref().point != "sound" {
+        request: host::RestorePointRequest,
+    ) -> Result<host::RestorePointResponse, Status> {
+        if request.point != "sound" {
             return no_files();
         }
         tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-        Ok(Response::new(host::RestorePointResponse { replaced: "left-1".into() }))
+        Ok(host::RestorePointResponse { replaced: "left-1".into() })
     }
 
     async fn export_home(
         &self,
-        _: Request<host::ExportHomeRequest>,
-    ) -> Answer<Self::ExportHomeStream> {
+        _: host::ExportHomeRequest,
+    ) -> Result<Self::ExportHomeStream, Status> {
         no_files()
     }
 
     async fn import_home(
         &self,
-        _: Request<Streaming<host::ImportHomeRequest>>,
-    ) -> Answer<host::ImportHomeResponse> {
+        _: Streaming<host::ImportHomeRequest>,
+    ) -> Result<host::ImportHomeResponse, Status> {
         no_files()
     }
 
     async fn check_repository(
         &self,
-        _: Request<host::CheckRepositoryRequest>,
-    ) -> Answer<host::CheckRepositoryResponse> {
+        _: host::CheckRepositoryRequest,
+    ) -> Result<host::CheckRepositoryResponse, Status> {
         no_files()
     }
 
     async fn back_up_homes(
         &self,
-        _: Request<host::BackUpHomesRequest>,
-    ) -> Answer<host::BackUpHomesResponse> {
+        _: host::BackUpHomesRequest,
+    ) -> Result<host::BackUpHomesResponse, Status> {
         no_files()
     }
 
     async fn download_home(
         &self,
-        _: Request<host::DownloadHomeRequest>,
-    ) -> Answer<host::DownloadHomeResponse> {
+        _: host::DownloadHomeRequest,
+    ) -> Result<host::DownloadHomeResponse, Status> {
         no_files()
     }
 
     async fn drop_backup_files(
         &self,
-        _: Request<host::DropBackupFilesRequest>,
-    ) -> Answer<host::DropBackupFilesResponse> {
+        _: host::DropBackupFilesRequest,
+    ) -> Result<host::DropBackupFilesResponse, Status> {
         no_files()
     }
 }

@@ -44,7 +44,7 @@ use fleet_types::{FleetName, NotifierName, Timestamp, limits::NOTIFIER_URL_BYTES
 pub(crate) use outages::watch_majority;
 pub(crate) use results::keep_passing_on;
 pub(crate) use telling::keep_telling;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 pub(crate) use waiting::{hears_calls, waits_of};
 
 use self::{delivery::Failure, message::Message};
@@ -149,9 +149,8 @@ impl Api {
 impl NotifierService for Api {
     async fn create_notifier(
         &self,
-        request: Request<CreateNotifierRequest>,
-    ) -> Result<Response<CreateNotifierResponse>, Status> {
-        let mut request = request.into_inner();
+        mut request: CreateNotifierRequest,
+    ) -> Result<CreateNotifierResponse, Status> {
         let name = parse_id("notifier_id", &request.notifier_id)?;
         let target = request.target.take().unwrap_or_default();
         check(&target)?;
@@ -178,38 +177,37 @@ impl NotifierService for Api {
             self.change(&request.request_id, &request, operation).await?;
         }
         let show = |state: &State| state.notifiers().get(&name).map(|it| self.show_notifier(it));
-        Ok(Response::new(CreateNotifierResponse { notifier: self.raft.read(show) }))
+        Ok(CreateNotifierResponse { notifier: self.raft.read(show) })
     }
 
     async fn list_notifiers(
         &self,
-        _: Request<ListNotifiersRequest>,
-    ) -> Result<Response<ListNotifiersResponse>, Status> {
+        _: ListNotifiersRequest,
+    ) -> Result<ListNotifiersResponse, Status> {
         let show =
             |state: &State| state.notifiers().values().map(|it| self.show_notifier(it)).collect();
-        Ok(Response::new(ListNotifiersResponse { notifiers: self.read(show).await? }))
+        Ok(ListNotifiersResponse { notifiers: self.read(show).await? })
     }
 
     async fn test_notifier(
         &self,
-        request: Request<TestNotifierRequest>,
-    ) -> Result<Response<TestNotifierResponse>, Status> {
-        let name = parse_name(&request.get_ref().name)?;
+        request: TestNotifierRequest,
+    ) -> Result<TestNotifierResponse, Status> {
+        let name = parse_name(&request.name)?;
         let notifier = self.read(|state| state.notifiers().get(&name).cloned()).await?;
         self.send_test(&notifier.ok_or_else(|| from_rejection(&Rejection::NotifierUnknown(name)))?)
             .await?;
-        Ok(Response::new(TestNotifierResponse {}))
+        Ok(TestNotifierResponse {})
     }
 
     async fn delete_notifier(
         &self,
-        request: Request<DeleteNotifierRequest>,
-    ) -> Result<Response<DeleteNotifierResponse>, Status> {
-        let request = request.into_inner();
+        request: DeleteNotifierRequest,
+    ) -> Result<DeleteNotifierResponse, Status> {
         let name = parse_name(&request.name)?;
         let operation = Operation::DeleteNotifier(DeleteNotifier { name: name.clone() });
         self.change(&request.request_id, &request, operation).await?;
         self.deliveries.forget(&name);
-        Ok(Response::new(DeleteNotifierResponse {}))
+        Ok(DeleteNotifierResponse {})
     }
 }

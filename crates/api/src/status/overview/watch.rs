@@ -22,7 +22,7 @@ use tokio::{
     sync::watch,
     time::{Instant, timeout, timeout_at},
 };
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 use super::{
     board::{Position, Round},
@@ -152,10 +152,10 @@ impl WatchService for Service {
 
     async fn watch(
         &self,
-        request: Request<WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let caller = Caller::of(&request)?;
-        let (position, next_event) = parse_token(&request.get_ref().resume_token)?;
+        caller: Caller,
+        request: WatchRequest,
+    ) -> Result<Self::WatchStream, Status> {
+        let (position, next_event) = parse_token(&request.resume_token)?;
         let api = self.0.clone();
         let Some((admitted, mut surveys)) = api.board.admit(caller.first_fleet()) else {
             let why = format!(
@@ -182,6 +182,6 @@ impl WatchService for Service {
         let responses = stream::try_unfold(reader, |mut reader| async move {
             Ok(Some((reader.next().await?, reader)))
         });
-        Ok(Response::new(responses.boxed()))
+        Ok(responses.boxed())
     }
 }

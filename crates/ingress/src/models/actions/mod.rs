@@ -30,7 +30,7 @@ use fleet_types::{AgentId, FleetName, share};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tokio::{sync::Notify, task::spawn_blocking};
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 pub(super) use self::finder::Finder;
 use self::store::{Line, Store};
@@ -225,9 +225,9 @@ impl Entry {
 impl ActionLogService for Entry {
     async fn read_actions(
         &self,
-        request: Request<ReadActionsRequest>,
-    ) -> Result<Response<ReadActionsResponse>, Status> {
-        self.actions.clone().read(request.into_inner()).await.map(Response::new)
+        request: ReadActionsRequest,
+    ) -> Result<ReadActionsResponse, Status> {
+        self.actions.clone().read(request).await
     }
 }
 
