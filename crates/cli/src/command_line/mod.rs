@@ -393,6 +393,15 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_command_or_option_points_to_the_changelog() {
+        for typed in ["moves", "backup create", "agent create f/a --on a=b", "status --patience 1"]
+        {
+            assert!(refusal(typed).contains("CHANGELOG.md"), "{}", refusal(typed));
+        }
+        assert!(!refusal("agent get").contains("CHANGELOG.md"));
+    }
+
+    #[test]
     fn options_of_every_command_are_last_in_its_help() {
         let help = refusal("agent create --help");
         let (own, of_all) = help.split_once(GLOBAL).expect("the heading is there");

@@ -433,6 +433,23 @@ mod tests {
     }
 
     #[test]
+    fn every_hint_passes_without_strict() {
+        let args = Status { ignore: Vec::new(), strict: false, watch: false };
+        for kind in KINDS {
+            let is_hint: bool = kind.severity == fleet_proto::v1::problem::Severity::Hint;
+            assert_eq!(is_healthy(&[problem(kind.reason, "")], &args), is_hint, "{}", kind.reason);
+        }
+    }
+
+    #[test]
+    fn ignore_refuses_a_reason_that_does_not_exist() {
+        let parse = |typed: &str| Status::try_parse_from(["status", "--ignore", typed]);
+        assert!(parse("node-held,NODE_DRAINING").is_ok() && parse("").is_ok());
+        let refusal = parse("NODE_HELD,NODE_DEGRADDED").err().expect("a refusal").to_string();
+        assert!(refusal.contains("NODE_DEGRADDED") && refusal.contains("problems.md"), "{refusal}");
+    }
+
+    #[test]
     fn waiting_moves_are_counted_and_are_no_problems() {
         let waiting = fleet_proto::v1::WaitingMove {
             agent: "fleets/f/agents/a".into(),

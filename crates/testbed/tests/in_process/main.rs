@@ -19,6 +19,7 @@ mod days;
 mod delegation;
 mod differing_voters;
 mod domain;
+mod dry_runs;
 mod entry_sizes;
 mod every_method;
 mod exports;

@@ -1,0 +1,62 @@
+//! A dry run refuses what the real call would refuse.
+
+use std::time::Duration;
+
+use fleet_proto::{
+    error::reason,
+    v1::{self, AgentSpec, Role, change_service_client::ChangeServiceClient, home_policy::Mode},
+};
+use fleet_testbed::{Sickness, Testbed, agent_request, run, within};
+use tokio::time::sleep;
+use tonic::Status;
+
+/// Adds two voters, of which one has the rules of the last release.
+async fn join_older_voter(bed: &mut Testbed) {
+    bed.join(Role::Voter).await;
+    bed.join(Role::Voter).await;
+    let raft = bed.node(1).key_replacement().raft;
+    bed.node(3).set_sickness(Sickness { has_older_rules: true, ..Sickness::default() });
+    bed.node(3).fall_silent();
+    sleep(Duration::from_secs(10)).await;
+    bed.node(3).come_back();
+    within(30, "the older rules", async || (raft.rules() < fleet_core::RULES).then_some(())).await;
+}
+
+/// States a rule that the last release cannot read.
+fn loosen(spec: &mut AgentSpec) {
+    spec.home.get_or_insert_default().set_mode(Mode::Loose);
+}
+
+fn told<T>(answer: Result<T, Status>) -> String {
+    answer.map_or_else(|refusal| reason(&refusal).unwrap_or_default(), |_| "accepted".into())
+}
+
+#[test]
+fn a_dry_run_refuses_what_an_older_voter_cannot_read() {
+    run(async |bed| {
+        join_older_voter(bed).await;
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        let (mut agents, mut changes) = (bed.agents(), ChangeServiceClient::new(bed.admin()));
+        let mut answers: Vec<String> = Vec::new();
+        for validate_only in [false, true] {
+            let create = v1::CreateAgentRequest { validate_only, ..agent_request("f/b", loosen) };
+            answers.push(told(Box::pin(agents.create_agent(create)).await));
+
+            let mut agent: v1::Agent = bed.get_agent("f/a").await;
+            loosen(agent.spec.get_or_insert_default());
+            let mut update =
+                v1::UpdateAgentRequest { agent: Some(agent), validate_only, ..Default::default() };
+            update.update_mask.get_or_insert_default().paths.push("spec.home".into());
+            answers.push(told(Box::pin(changes.update_agent(update)).await));
+        }
+        let requests = vec![agent_request("f/b", loosen)];
+        let fleet = v1::PlannedFleet { fleet_id: "f".into(), requests, ..Default::default() };
+        let plan = v1::PlanAgentsRequest { fleets: vec![fleet], ..Default::default() };
+        answers.push(told(Box::pin(agents.plan_agents(plan)).await));
+        assert_eq!(answers, ["VOTER_TOO_OLD"; 5]);
+
+        let plain = v1::CreateAgentRequest { validate_only: true, ..agent_request("f/b", |_| {}) };
+        assert_eq!(told(Box::pin(agents.create_agent(plain)).await), "accepted");
+    });
+}
