@@ -6,8 +6,8 @@ use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
 use fleet_proto::{
-    problems::{KINDS, by_cause, fold, folding_key, likewise, reasons},
-    v1::{ClusterStatus, Node, Problem},
+    problems::{KINDS, ProblemKind, by_cause, fold, folding_key, likewise, reasons},
+    v1::{ClusterStatus, Node, Problem, problem::Severity},
 };
 
 use crate::{
@@ -42,19 +42,9 @@ const MOVES_SHOWN: usize = 3;
 /// Moves a terminal's cursor to the top and clears what is below.
 const CLEAR: &str = "\x1b[H\x1b[J";
 
-/// Reasons of hints. A hint names a weakness, although agents run and backups are sound.
-const HINTS: [&str; 7] = [
-    reasons::GUESTS_WAITING,
-    reasons::OWNER_UNREACHABLE,
-    reasons::MODEL_ENDS,
-    reasons::NODES_UNEVEN,
-    reasons::NODE_DEGRADED,
-    reasons::SWAP_UNUSED,
-    reasons::BACKUP_REPAIRED,
-];
-
+/// Returns whether a problem only names a weakness, although agents run and backups are sound.
 fn is_hint(problem: &Problem) -> bool {
-    HINTS.contains(&problem.reason.as_str())
+    ProblemKind::of(&problem.reason).is_some_and(|kind| kind.severity == Severity::Hint)
 }
 
 fn leader(status: &ClusterStatus) -> String {
@@ -436,7 +426,7 @@ mod tests {
     fn every_hint_passes_without_strict() {
         let args = Status { ignore: Vec::new(), strict: false, watch: false };
         for kind in KINDS {
-            let is_hint: bool = kind.severity == fleet_proto::v1::problem::Severity::Hint;
+            let is_hint: bool = kind.severity == Severity::Hint;
             assert_eq!(is_healthy(&[problem(kind.reason, "")], &args), is_hint, "{}", kind.reason);
         }
     }
