@@ -100,7 +100,7 @@ fn messages_send_people_the_right_way() {
     assert!(shown.contains("size: large") && !shown.contains("abc"), "{shown}");
 
     let typo = cluster.cli(&["status", "--ignore", "NODE_DEGRADDED"]);
-    assert!(typo.err.contains("NODE_DEGRADDED: unknown reason"), "{typo:?}");
+    assert!(typo.code == 2 && typo.err.contains("NODE_DEGRADDED"), "{typo:?}");
 }
 
 #[test]

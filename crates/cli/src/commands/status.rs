@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
 use fleet_proto::{
-    problems::{KINDS, ProblemKind, by_cause, fold, folding_key, likewise, reasons},
+    problems::{ProblemKind, by_cause, fold, folding_key, likewise, reasons},
     v1::{ClusterStatus, Node, Problem, problem::Severity},
 };
 
@@ -23,7 +23,7 @@ use crate::{
 #[derive(Parser)]
 pub struct Status {
     /// Ignore these problems for the exit status, like NODE_HELD,NODE_DRAINING
-    #[arg(long, value_name = "REASONS", value_delimiter = ',')]
+    #[arg(long, value_name = "REASONS", value_delimiter = ',', value_parser = known_reason)]
     pub ignore: Vec<String>,
     /// Exit with 6 for hints, too, such as a missing kernel feature of a machine that runs agents
     #[arg(long)]
@@ -237,15 +237,12 @@ fn is_healthy(problems: &[Problem], args: &Status) -> bool {
     problems.iter().all(overlooked)
 }
 
-/// Returns the reasons of `--ignore` that neither this release nor the cluster knows.
-fn unknown<'a>(ignore: &'a [String], problems: &[Problem]) -> Vec<&'a str> {
-    let known = |reason: &str| {
-        let reason = spelled(reason);
-        reason.is_empty()
-            || KINDS.iter().any(|kind| kind.reason == reason)
-            || problems.iter().any(|problem| problem.reason == reason)
-    };
-    ignore.iter().map(String::as_str).filter(|reason| !known(reason)).collect()
+/// Refuses an unknown reason, because a health check with a misspelt one would ignore nothing.
+fn known_reason(typed: &str) -> Result<String, &'static str> {
+    if typed.trim().is_empty() || ProblemKind::of(&spelled(typed)).is_some() {
+        return Ok(typed.into());
+    }
+    Err("no problem of this release has that reason; docs/reference/problems.md lists them")
 }
 
 /// Shows the status every two seconds, and an error while no node answers.
@@ -285,16 +282,14 @@ pub async fn run(global: &Global, args: &Status) -> Result<ExitCode> {
     };
     let status = answer.status.clone().unwrap_or_default();
     print(global.output, "GetClusterStatusResponse", &answer, |wide| table(&status, wide))?;
-    for reason in unknown(&args.ignore, &status.problems) {
-        let known = KINDS.iter().map(|kind| kind.reason).collect::<Vec<_>>().join(", ");
-        eprintln!("warning: --ignore {reason}: unknown reason; the known ones are {known}");
-    }
     let healthy = is_healthy(&status.problems, args);
     Ok(if healthy { ExitCode::SUCCESS } else { ExitCode::from(exit::UNHEALTHY) })
 }
 
 #[cfg(test)]
 mod tests {
+    use fleet_proto::problems::KINDS;
+
     use super::*;
 
     fn problem(reason: &str, message: &str) -> Problem {
@@ -450,12 +445,6 @@ mod tests {
             ClusterStatus { waiting_moves: vec![waiting; 5], waiting_move_count: 30, ..lacking(0) };
         let end = "move: f/a waits (its node is sick)\nmove: 27 more wait\n\nnothing is wrong";
         assert!(table(&status, false).ends_with(end));
-    }
-
-    #[test]
-    fn a_misspelt_reason_is_named() {
-        let typed = ["NODE_DEGRADDED", "node_held", "NEWER"].map(String::from);
-        assert_eq!(unknown(&typed, &[problem("NEWER", "")]), ["NODE_DEGRADDED"]);
     }
 
     #[test]
