@@ -33,6 +33,10 @@ const FOREIGN: [(&[&str], &str, &str); 7] = [
     (&["--json"], "", "use -o json"),
 ];
 
+/// The last tip for each unknown command or option.
+const AFTER_UPGRADE: &str = "if this worked before an upgrade, CHANGELOG.md says what to write now \
+                             (the package has it in /usr/share/doc/fleet-cluster)";
+
 /// Returns the innermost command that the words of a command line name.
 fn named<'a>(cli: &'a mut Command, words: &[String]) -> &'a mut Command {
     let mut command = cli;
@@ -83,17 +87,17 @@ pub fn corrected(mut cli: Command, words: &[String], mut refusal: Error) -> Erro
         let usage = ContextValue::StyledStr(command.render_usage());
         refusal.insert(ContextKind::Usage, usage);
     }
-    if refusal.kind() == ErrorKind::UnknownArgument {
-        let Some(ContextValue::String(argument)) = refusal.get(ContextKind::InvalidArg) else {
-            return refusal;
-        };
-        let tip = instead(command, argument);
-        refusal.remove(ContextKind::Suggested);
-        if let Some(tip) = tip {
-            refusal.remove(ContextKind::SuggestedArg);
-            let tip = ContextValue::StyledStrs(vec![StyledStr::from(tip)]);
-            refusal.insert(ContextKind::Suggested, tip);
-        }
+    let mut tips: Vec<StyledStr> = Vec::new();
+    if refusal.kind() == ErrorKind::UnknownArgument
+        && let Some(ContextValue::String(argument)) = refusal.get(ContextKind::InvalidArg)
+        && let Some(tip) = instead(command, argument)
+    {
+        refusal.remove(ContextKind::SuggestedArg);
+        tips.push(tip.into());
+    }
+    if matches!(refusal.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand) {
+        tips.push(AFTER_UPGRADE.into());
+        refusal.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
     }
     refusal
 }
