@@ -141,10 +141,19 @@ pub fn not_leader(leader: Option<NodeId>) -> Status {
     }
 }
 
-/// Returns the status for a call that a voter with an older build could not read.
-fn voter_too_old() -> Status {
+/// Returns the unique ids that each command of this task's call carries.
+fn ids_of_call() -> Vec<UniqueId> {
+    provisioner().into_iter().chain(stated_ids()).collect()
+}
+
+/// Refuses a command that a voter which knows only these `rules` could not read.
+fn check_readable(operation: &Operation, if_ids: &[UniqueId], rules: u32) -> Result<(), Status> {
+    let knows_ids: bool = if_ids.is_empty() || rules >= RULES_OF_LIVES;
+    if knows_ids && operation.min_rules() <= rules {
+        return Ok(());
+    }
     let message = "a voter runs an older version; upgrade all voters first";
-    status(Code::FailedPrecondition, "VOTER_TOO_OLD", message, &[])
+    Err(status(Code::FailedPrecondition, "VOTER_TOO_OLD", message, &[]))
 }
 
 impl Proposer {
@@ -161,12 +170,15 @@ impl Proposer {
         Self { term: Some(term), ..self.clone() }
     }
 
-    /// Returns whether all voters can read an operation.
+    /// Refuses an operation of this task's call that a voter could not read.
     ///
     /// [`Proposer::commit`] checks this itself. Dry runs ask here, and so do tasks that wait
     /// quietly until the last voter is upgraded.
-    pub fn allows(&self, operation: &Operation) -> bool {
-        operation.min_rules() <= self.raft.rules()
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` when a voter is too old for the operation.
+    pub fn check_readable(&self, operation: &Operation) -> Result<(), Status> {
+        check_readable(operation, &ids_of_call(), self.raft.rules())
     }
 
     /// Commits the operation that `build` makes, which takes about `bytes` bytes, and returns the
@@ -193,7 +205,7 @@ impl Proposer {
         let place = fleet.map(|it| self.places.take(it).ok_or_else(overloaded)).transpose()?;
         let by_admin = is_by_admin();
         let planned_at = PLANNED_AT.try_with(|it| *it).ok().flatten();
-        let if_ids: Vec<UniqueId> = provisioner().into_iter().chain(stated_ids()).collect();
+        let if_ids: Vec<UniqueId> = ids_of_call();
         let bytes: usize = bytes + if_ids.len() * SMALL;
         let job = Job {
             term,
@@ -296,10 +308,8 @@ async fn run(raft: Node, mut queue: mpsc::Receiver<Job>) {
                     let _ = job.reply.send(Err(not_leader(raft.leader())));
                     continue;
                 }
-                let knows_ids: bool = job.if_ids.is_empty() || rules >= RULES_OF_LIVES;
                 let built = match (job.build)(&mut draft) {
-                    Ok(operation) if knows_ids && operation.min_rules() <= rules => Ok(operation),
-                    Ok(_) => Err(voter_too_old()),
+                    Ok(op) => check_readable(&op, &job.if_ids, rules).map(|()| op),
                     Err(rejection) => Err(from_rejection_in(state, &rejection)),
                 };
                 match built {

@@ -194,7 +194,8 @@ impl Api {
             check_create(state, &op)
                 .and_then(|()| LossCheck::new(state).admit(drafts, op.admission))
                 .map_err(|rejection| from_rejection(&rejection))?;
-            Ok(op.agents.iter().map(|draft| planned_agent(state, &op.fleet, draft)).collect())
+            let agents = op.agents.iter().map(|it| planned_agent(state, &op.fleet, it)).collect();
+            self.proposer.check_readable(&Operation::CreateAgents(op)).map(|()| agents)
         });
         planned.await?
     }

@@ -313,7 +313,11 @@ impl Api {
             if let Err(refusal) = admitted {
                 refused.extend(all_refusals(state, &op, &refusal));
             }
-            drafts(&op).map(|(fleet, draft)| planned_agent(state, fleet, draft)).collect()
+            let agents = drafts(&op).map(|(fleet, it)| planned_agent(state, fleet, it)).collect();
+            if let Err(refusal) = self.proposer.check_readable(&Operation::CreateAll(op)) {
+                refused.push(Refused::new("", "", refusal));
+            }
+            agents
         });
         if refused.is_empty() {
             return Ok(PlanAgentsResponse { agents, refusals: Vec::new(), slowest_loss, warnings });

@@ -295,7 +295,9 @@ impl Api {
         updated
             .fleet_fields
             .extend((present != op.models.bounds.as_ref()).then(|| "bounds".into()));
-        check_allowed(state, &Operation::ChangeFleet(op)).map_err(|it| from_rejection(&it))?;
+        let operation = Operation::ChangeFleet(op);
+        check_allowed(state, &operation).map_err(|it| from_rejection(&it))?;
+        self.proposer.check_readable(&operation)?;
         Ok(Updated { peak: Some(fleet_proto::convert::bounds::show(&peak)), ..updated })
     }
 
@@ -376,6 +378,9 @@ impl Api {
         let operation = Operation::ChangeFleet(op);
         // A dry run never reaches the proposer.
         self.raft.read(|it| check_allowed(it, &operation)).map_err(|it| from_rejection(&it))?;
+        if is_change {
+            self.proposer.check_readable(&operation)?;
+        }
         if is_change && !options.validate_only {
             self.store_bundles(bundles).await?;
             updated.number =

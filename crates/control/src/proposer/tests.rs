@@ -76,7 +76,7 @@ async fn an_old_voter_gets_no_entry_that_it_cannot_read() {
     let before = *index.borrow();
 
     let new = create_fleet("new", true);
-    assert!(!proposer.allows(&new));
+    assert!(proposer.check_readable(&new).is_err());
     let refusal = proposer.submit(new.clone()).await.unwrap_err();
     assert_eq!(refusal.code(), Code::FailedPrecondition, "{refusal}");
     assert_eq!(reason(&refusal).as_deref(), Some("VOTER_TOO_OLD"));
@@ -88,7 +88,7 @@ async fn an_old_voter_gets_no_entry_that_it_cannot_read() {
     assert!(refused.is_err() && done.is_ok(), "{refused:?}, {done:?}");
 
     register(&proposer, RULES).await;
-    assert!(proposer.allows(&new));
+    assert!(proposer.check_readable(&new).is_ok());
     proposer.submit(new).await.unwrap();
     proposer.raft.shutdown().await;
 }
