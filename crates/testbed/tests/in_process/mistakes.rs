@@ -125,7 +125,7 @@ fn a_mistyped_key_is_named_at_once() {
 }
 
 #[test]
-fn only_a_refusal_keeps_a_new_key_out() {
+fn a_new_key_stays_out_until_its_provider_has_accepted_it() {
     run(async |bed| {
         let status: Arc<AtomicU16> = Arc::new(AtomicU16::new(200));
         let of_provider: Arc<AtomicU16> = status.clone();
@@ -138,7 +138,10 @@ fn only_a_refusal_keeps_a_new_key_out() {
         apply(bed, &manifest(&provider, "m", BOT)).await.unwrap();
         for outage in [429, 500, 503] {
             status.store(outage, Relaxed);
-            let stored = set_key(bed, &format!("key-{outage}")).await;
+            let key: String = format!("key-{outage}");
+            let refusal: Status = offer_key(bed, &key, false).await.unwrap_err();
+            assert_eq!(reason(&refusal).unwrap(), "KEY_UNTRIED");
+            let stored = offer_key(bed, &key, true).await.unwrap();
             assert_eq!(stored.route_trials["main"].state(), Trial::Unavailable);
         }
 
@@ -153,6 +156,37 @@ fn only_a_refusal_keeps_a_new_key_out() {
         pass(5).await;
         assert_eq!(provider.requests().len(), calls + 1);
         assert!(bed.problem("ROUTE_BROKEN").await.is_none());
+    });
+}
+
+#[test]
+fn the_first_call_after_a_new_key_or_route_uses_it() {
+    run(async |bed| {
+        let accept = |_: &Request<String>| {
+            Response::new(
+                json!({"usage": {"prompt_tokens": 4, "completion_tokens": 2}}).to_string(),
+            )
+        };
+        let providers: [Server; 2] = [Server::start(accept).await, Server::start(accept).await];
+        set_key(bed, "first").await;
+        for (round, provider) in providers.iter().enumerate() {
+            apply(bed, &manifest(provider, "m", "")).await.unwrap();
+            let node = bed.node(1);
+            let agent = node.for_agents().with_bearer(&node.key_of("f/a"));
+            let key_of_next_call = async || {
+                let question = json!({"model": "own", "messages": []});
+                agent.post("/models/main/chat/completions", &question).await.json(200);
+                let seen = provider.requests().pop().expect("a call to the present address");
+                assert_has(seen.body(), "own");
+                seen.headers()["authorization"].clone()
+            };
+            key_of_next_call().await;
+            for number in 0..3 {
+                let key: String = format!("key-{round}-{number}");
+                set_key(bed, &key).await;
+                assert_eq!(key_of_next_call().await, format!("Bearer {key}"));
+            }
+        }
     });
 }
 

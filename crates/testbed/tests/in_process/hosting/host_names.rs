@@ -16,6 +16,7 @@ use super::Person;
 
 const APPLY: &str = "Manifest/ApplyManifest";
 const SET_DOMAIN: &str = "Domain/SetDomain";
+const WAIT: &str = "Wait/WaitForAgents";
 
 /// Returns the request for a fleet with further `keys`, whose agent `a` has the host `names`.
 fn fleet(name: &str, keys: &str, names: &str) -> Value {
@@ -147,7 +148,7 @@ fn a_name_leads_to_one_agent_and_is_never_the_domain() {
 }
 
 #[test]
-fn an_apply_fails_while_a_name_lacks_its_certificate() {
+fn an_apply_and_a_wait_fail_while_a_name_lacks_its_certificate() {
     run(async |bed| {
         let admin = Person::admin(bed).await;
         // This listener of the test has a certificate that no machine trusts.
@@ -159,6 +160,9 @@ fn an_apply_fails_while_a_name_lacks_its_certificate() {
             assert!(refusal.contains("app.test has no valid certificate"), "{refusal}");
             assert!(refusal.contains(&untrusted), "{refusal}");
         }
+        // `agent create` and `agent update` wait like this, and a move or a drain ignores logins.
+        admin.refused(WAIT, json!({"parent": "fleets/f"}), "has no valid certificate").await;
+        admin.ok(WAIT, json!({"parent": "fleets/f", "ignoreLogins": true})).await;
         admin.ok(APPLY, fleet("g", "", "")).await;
         admin.ok(APPLY, fleet("f", "", "")).await;
     });

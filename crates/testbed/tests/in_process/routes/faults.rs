@@ -106,6 +106,11 @@ fn a_key_stays_until_a_slow_provider_has_judged_its_successor() {
         let refusal = secrets.set_secret(request("mistyped")).await.unwrap_err();
         assert_eq!(fleet_proto::error::reason(&refusal).unwrap(), "KEY_REFUSED");
 
+        provider.answer(SILENT);
+        let refusal = secrets.set_secret(request("unanswered")).await.unwrap_err();
+        assert_eq!(fleet_proto::error::reason(&refusal).unwrap(), "KEY_UNTRIED");
+        assert!(refusal.message().contains("is silent for 180 s"), "{refusal:?}");
+
         provider.answer(Reply(200, JSON, &[LATE]));
         let stored = secrets.set_secret(request("right")).await.unwrap().into_inner();
         let verdict = stored.route_trials["main"].state();
