@@ -41,7 +41,8 @@ impl Visitor {
 }
 
 fn create(cluster: &Cluster, name: &str, options: &[&str], program: &str) {
-    let create = ["agent", "create", name, "--runtime=exec", "--allow-overcommit"];
+    // A wait would fail, because no certificate covers the names.
+    let create = ["agent", "create", name, "--runtime=exec", "--allow-overcommit", "--no-wait"];
     cluster.ok(&[&create[..], options, &["--", "/usr/bin/python3", "-S", "-c", program]].concat());
 }
 

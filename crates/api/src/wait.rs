@@ -7,7 +7,7 @@ use std::{
 };
 
 use fleet_client::wait::{
-    Source, Verdict, Visit, Wait, Waiting, into_result, proves_bots, shorten,
+    Source, Verdict, Visit, Wait, Waiting, into_result, proves_access, proves_bots, shorten,
 };
 use fleet_control::{
     auth::caller::Caller,
@@ -55,7 +55,9 @@ struct Leader {
     role: GrantRole,
     /// True for the wait of an apply, which fails for any agent that does not serve.
     must_serve: bool,
-    /// The names in the nodes' own certificates at the beginning of a wait with `must_serve`.
+    /// True if the agents need the certificates of their host names.
+    proves_access: bool,
+    /// The names in the nodes' own certificates at the beginning of such a wait.
     certified: Certified,
     /// The fleets in which this wait has begun the trial of a gateway.
     tried_fleets: Mutex<BTreeSet<FleetName>>,
@@ -146,7 +148,7 @@ impl Source for Leader {
                 names.iter().try_for_each(|name| {
                     let agent = state.agent(&resource::parse_agent("names", name)?);
                     let uncertified = agent
-                        .filter(|_| self.must_serve)
+                        .filter(|_| self.proves_access)
                         .and_then(|it| api.uncertified(state, &it.spec, &self.certified));
                     visit(name, agent.map(|agent| self.show(state, agent)).as_ref(), uncertified)
                 })
@@ -258,7 +260,9 @@ impl Service {
         };
         let proves = matches!(&wait, Wait::Agents(request) if proves_bots(request));
         let must_serve = matches!(&wait, Wait::Agents(request) if request.must_serve);
-        let needs_names = must_serve && self.api.raft.read(|state| !state.host_names().is_empty());
+        let proves_access = matches!(&wait, Wait::Agents(request) if proves_access(request));
+        let needs_names =
+            proves_access && self.api.raft.read(|state| !state.host_names().is_empty());
         let certified: Certified =
             if needs_names { self.api.ask_for_certificates().await } else { Certified::new() };
         let leader = Leader {
@@ -269,6 +273,7 @@ impl Service {
             slot,
             role: caller.role(),
             must_serve,
+            proves_access,
             certified,
         };
         let waiting = Waiting::begin(leader, wait).await?;

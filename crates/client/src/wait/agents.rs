@@ -178,7 +178,7 @@ impl Agents {
         let now_seconds = source.now_seconds();
         let counts_copies = matches!(request.goal(), Goal::HomeCopied | Goal::HomeReplaced);
         let mut look = Look::default();
-        let mut visit = |name: &str, agent: Option<&Agent>, uncertified: Option<Standing>| {
+        let mut visit = |name: &str, agent: Option<&Agent>, lack: Option<Standing>| {
             let Some(member) = members.get_mut(name) else { return Ok(()) };
             let Some(agent) = agent else {
                 if request.goal() == Goal::Deleted {
@@ -203,7 +203,9 @@ impl Agents {
                 verdict => (verdict, member.trial.ready_for(now)),
             };
             let standing = match standing(agent, request, trial)? {
-                Standing::Reached if request.must_serve => uncertified.unwrap_or(Standing::Reached),
+                Standing::Reached if super::proves_access(request) => {
+                    lack.unwrap_or(Standing::Reached)
+                }
                 other => other,
             };
             look.add(name, agent, member, standing);

@@ -29,6 +29,11 @@ pub fn proves_bots(request: &WaitForAgentsRequest) -> bool {
         && matches!(request.goal(), Goal::Unspecified | Goal::Ready | Goal::Serving)
 }
 
+/// Returns whether a wait also covers what the cluster owes a ready agent, such as certificates.
+pub fn proves_access(request: &WaitForAgentsRequest) -> bool {
+    request.must_serve || proves_bots(request)
+}
+
 /// Describes the step that the trial of a bot has reached; none unless a trial goes on.
 pub(super) fn open_trial(agent: &Agent) -> Option<String> {
     let trial = agent.condition.as_ref()?.model_trial.as_ref()?;

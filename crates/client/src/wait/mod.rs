@@ -27,7 +27,7 @@ use fleet_proto::{
 use tonic::{Code, Status};
 
 pub use self::{
-    bot::proves_bots,
+    bot::{proves_access, proves_bots},
     caller::{Purge, follow, follow_purge},
     goal::{Standing, has_exited, is_moving, state_in_words, state_name},
     waiting::{Source, Visit, Waiting},

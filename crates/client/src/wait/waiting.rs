@@ -20,8 +20,8 @@ const LONG_PAUSE: Duration = Duration::from_millis(250);
 /// Time after which a wait repeats its progress.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// Gets the resource name of an agent, the agent if it exists, and its standing if one of its host
-/// names lacks a certificate. That standing counts only in a wait with `must_serve`.
+/// Gets the resource name of an agent, the agent if it exists, and its standing if the cluster
+/// still owes it something. That standing counts only where [`super::proves_access`] holds.
 pub type Visit<'a> =
     dyn FnMut(&str, Option<&Agent>, Option<Standing>) -> Result<(), Status> + Send + 'a;
 

@@ -34739,13 +34739,14 @@ pub struct WaitForAgentsRequest {
     /// channels that connect, and fails if a service rejects a password or token.
     ///
     /// Unless this field is true, a bot reaches GOAL_READY and GOAL_SERVING only after its model has
-    /// answered a short paid call, and all its channels are connected.
+    /// answered a short paid call, and all its channels are connected. The call then also waits for
+    /// the certificate of each host name, and fails if its order has failed.
     #[prost(bool, tag = "11")]
     pub ignore_logins: bool,
     /// If true, the call fails for a ready agent whose condition says that it does not serve. Only a
     /// channel that awaits its link fails no agent without `bot`. In a fleet with
-    /// `trials_ignore_chats`, the call also overlooks REASON_MESSAGES_FAILING. The call waits for the
-    /// certificate of each host name, and fails if its order has failed.
+    /// `trials_ignore_chats`, the call also overlooks REASON_MESSAGES_FAILING. The call waits for
+    /// certificates even with `ignore_logins`.
     #[prost(bool, tag = "12")]
     pub must_serve: bool,
 }

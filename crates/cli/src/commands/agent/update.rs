@@ -141,7 +141,8 @@ async fn wait_changed(
         _ => {
             let mut request = ready::request(&name, Goal::Ready, wait)?;
             request.trial = duration(0);
-            request.ignore_logins = now.spec.as_ref().is_none_or(|it| it.bot.is_none());
+            request.ignore_logins =
+                now.spec.as_ref().is_none_or(|it| it.bot.is_none() && it.host_names.is_empty());
             ready::reach(client, request, "is not ready").await
         }
     }
