@@ -1,7 +1,8 @@
 //! Tries the new key of a route at once, so that no customer finds the mistake.
 //!
 //! A key that replaces another is stored only after its trial has ended, however slow the model is.
-//! An outage of the provider does not keep the key out, so that a leaked key stays replaceable.
+//! A provider that gives no verdict keeps the key out, too. With `allow_refused_key`, a leaked key
+//! stays replaceable during an outage.
 
 use std::time::Duration;
 
@@ -23,9 +24,10 @@ const RESULT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Fails if a route has refused the value that is to replace `secret`, or could not try the value.
 pub(crate) fn check_accepted(secret: &SecretName, tried: &SetSecretResponse) -> Result<(), Status> {
     let find = |verdict: Verdict| tried.route_trials.iter().find(|(_, it)| it.state() == verdict);
-    let obstacle = find(Verdict::KeyRefused).or_else(|| find(Verdict::Pending));
+    let obstacle =
+        [Verdict::KeyRefused, Verdict::Pending, Verdict::Unavailable].into_iter().find_map(find);
     let Some((route, trial)) = obstacle else { return Ok(()) };
-    if trial.state() == Verdict::Pending {
+    if trial.state() != Verdict::KeyRefused {
         let why: String = format!(
             "secret {secret} keeps its value, because route {route} could not try the new one \
              ({}): try again, or call with --allow-refused-key (allow_refused_key)",

@@ -20,7 +20,8 @@ export const newFleetNotes = new Map();
 function store(name, value) {
   return change("SecretService/SetSecret", { name, value }).catch(async (error) => {
     const effect = "Cancel to keep the present key. If you replace it, bots cannot answer until the provider accepts the new key.";
-    if (error.reason !== "KEY_REFUSED" || !await askFirst("The provider refuses this key", effect, "Replace the key")) throw error;
+    const title = error.reason === "KEY_REFUSED" ? "The provider refuses this key" : "This key could not be tried";
+    if (!["KEY_REFUSED", "KEY_UNTRIED"].includes(error.reason) || !await askFirst(title, effect, "Replace the key")) throw error;
     return change("SecretService/SetSecret", { name, value, allowRefusedKey: true });
   });
 }

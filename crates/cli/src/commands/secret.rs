@@ -58,7 +58,7 @@ pub enum Secret {
         /// Keep every byte, also a byte order mark and the line break after a single line
         #[arg(long)]
         exact: bool,
-        /// Replace the key of a route even if its provider refuses the new key
+        /// Replace the key of a route even if its provider does not accept the new key
         #[arg(long)]
         allow_refused_key: bool,
         /// Largest number of agents that may be down at the same time [default: a tenth of the

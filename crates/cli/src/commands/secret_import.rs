@@ -32,7 +32,7 @@ pub struct ImportSecrets {
     /// Store only this variable; may be repeated
     #[arg(long, value_name = "VARIABLE")]
     only: Vec<String>,
-    /// Replace the key of a route even if its provider refuses the new key
+    /// Replace the key of a route even if its provider does not accept the new key
     #[arg(long)]
     allow_refused_key: bool,
     /// Largest number of agents that may be down at the same time [default: a tenth of the fleet]

@@ -32118,7 +32118,7 @@ pub struct SetSecretRequest {
     /// tenth of the fleet.
     #[prost(uint32, tag = "150")]
     pub at_once: u32,
-    /// True to replace a secret of a route even if the provider refuses the new value.
+    /// True to replace a secret of a route even if the provider does not accept the new value.
     #[prost(bool, tag = "151")]
     pub allow_refused_key: bool,
 }
@@ -32403,8 +32403,8 @@ pub mod secret_service_client {
         ///
         /// Before a value replaces a secret of a model route, a node tries it at the route's provider. If
         /// the provider refuses it, the call fails with the reason KEY_REFUSED, and the present value
-        /// stays. If the node is away, the reason is KEY_UNTRIED. An outage of the provider does not stop
-        /// the call. Allow the call 230 seconds, because a slow model can take 200.
+        /// stays. If the node is away, or the provider fails or stays silent, the reason is KEY_UNTRIED.
+        /// Allow the call 230 seconds, because a slow model can take 200.
         pub async fn set_secret(
             &mut self,
             request: impl tonic::IntoRequest<super::SetSecretRequest>,
@@ -32533,8 +32533,8 @@ pub mod secret_service_server {
         ///
         /// Before a value replaces a secret of a model route, a node tries it at the route's provider. If
         /// the provider refuses it, the call fails with the reason KEY_REFUSED, and the present value
-        /// stays. If the node is away, the reason is KEY_UNTRIED. An outage of the provider does not stop
-        /// the call. Allow the call 230 seconds, because a slow model can take 200.
+        /// stays. If the node is away, or the provider fails or stays silent, the reason is KEY_UNTRIED.
+        /// Allow the call 230 seconds, because a slow model can take 200.
         async fn set_secret(
             &self,
             request: tonic::Request<super::SetSecretRequest>,

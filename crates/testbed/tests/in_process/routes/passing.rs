@@ -78,7 +78,8 @@ fn azure_works_through_a_proxy_and_with_a_private_ca() {
         set_secret(bed, "login", "user:wrong").await;
         let refusal = call().await.json(502).to_string();
         assert!(refusal.contains("status 407"), "{refusal}");
-        set_secret(bed, "login", "user:word").await;
+        // The route `wary` cannot try the login, because it distrusts the provider.
+        store_secret(bed, "login", "user:word", true).await;
         assert_eq!(provider.take().len(), 1, "the trial of the login");
         provider.answer(Reply(500, JSON, &["R2F0ZXdheVRva2Vu"]));
         assert_eq!(call().await.body, "*".repeat(16));
