@@ -12,7 +12,7 @@ use fleet_proto::{
     v1::{ModelTrial, SetSecretResponse, model_trial::State as Verdict},
 };
 use fleet_types::{FleetName, SecretName};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
 
 use crate::Api;
@@ -20,6 +20,10 @@ use crate::Api;
 /// Time after which `SetSecret` answers without a result for a value that is stored already,
 /// because most clients repeat a call after 5 s.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longest wait for the nodes to get a key. With the longest trial, a call lasts under 230 s.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(25);
+/// Pause between two looks in that wait.
+const ARRIVAL_PAUSE: Duration = Duration::from_millis(100);
 
 /// Fails if a route has refused the value that is to replace `secret`, or could not try the value.
 pub(crate) fn check_accepted(secret: &SecretName, tried: &SetSecretResponse) -> Result<(), Status> {
@@ -47,6 +51,35 @@ pub(crate) fn check_accepted(secret: &SecretName, tried: &SetSecretResponse) -> 
 impl Api {
     pub(crate) fn trials(&self) -> Trials<'_> {
         Trials { identity: &self.identity, keys: &self.secrets.sealing, meters: &self.meters }
+    }
+
+    /// Waits until the nodes of a fleet's agents use the value that a secret of a route had at the
+    /// entry `index` of the log, because the owner may revoke the previous key right afterwards.
+    pub(crate) async fn await_key(
+        &self,
+        fleet: &FleetName,
+        secret: &SecretName,
+        index: u64,
+    ) -> Result<(), Status> {
+        let lacking = |state: &fleet_core::State| {
+            state.fleets().get(fleet)?.models.routes_with(secret).next()?;
+            let mut agents = state.fleet_agents(fleet);
+            let node = agents.find_map(|it| self.meters.node_with_old_routes(state, it, index))?;
+            Some(node.to_string())
+        };
+        let began: Instant = Instant::now();
+        while let Some(node) = self.raft.read(lacking) {
+            if began.elapsed() >= ARRIVAL_TIMEOUT {
+                let why: String = format!(
+                    "secret {secret} has its new value, but node {node} does not answer, and may \
+                     still use the previous one: repeat the call before you revoke that key"
+                );
+                let named = [("node", node.as_str())];
+                return Err(status(Code::Unavailable, "NODE_UNREACHABLE", why, &named));
+            }
+            sleep(ARRIVAL_PAUSE).await;
+        }
+        Ok(())
     }
 
     /// Tries the routes that use a secret, and returns a response with only the results.

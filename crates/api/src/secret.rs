@@ -186,9 +186,11 @@ impl SecretService for Api {
         let shown = |state: &State| state.secret(&fleet, &name).map(|_| show(state, &fleet, &name));
         let secret = self.read(shown).await?;
         drop(turn);
+        let index: u64 = *self.raft.applied_index().borrow();
         if tried.route_trials.is_empty() {
             tried = self.try_key(&fleet, &name, None, began).await;
         }
+        self.await_key(&fleet, &name, index).await?;
         Ok(SetSecretResponse { secret, unchanged, ..tried })
     }
 

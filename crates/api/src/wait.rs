@@ -7,7 +7,8 @@ use std::{
 };
 
 use fleet_client::wait::{
-    Source, Verdict, Visit, Wait, Waiting, into_result, proves_access, proves_bots, shorten,
+    Source, Standing, Verdict, Visit, Wait, Waiting, into_result, proves_access, proves_bots,
+    shorten,
 };
 use fleet_control::{
     auth::caller::Caller,
@@ -55,8 +56,10 @@ struct Leader {
     role: GrantRole,
     /// True for the wait of an apply, which fails for any agent that does not serve.
     must_serve: bool,
-    /// True if the agents need the certificates of their host names.
+    /// True if the agents need the certificates of their host names, and their present routes.
     proves_access: bool,
+    /// The index of the log at the beginning of the wait.
+    index: u64,
     /// The names in the nodes' own certificates at the beginning of such a wait.
     certified: Certified,
     /// The fleets in which this wait has begun the trial of a gateway.
@@ -85,6 +88,15 @@ impl Leader {
             tried.insert(agent.id.fleet.clone());
         }
         has_begun
+    }
+
+    /// Returns the standing of an agent to which the cluster still owes a certificate or a route.
+    fn lack(&self, state: &State, agent: &fleet_core::Agent) -> Option<Standing> {
+        self.proves_access.then_some(())?;
+        self.api.uncertified(state, &agent.spec, &self.certified).or_else(|| {
+            let node = self.api.meters.node_with_old_routes(state, agent, self.index)?;
+            Some(Standing::Waits(format!("node {node} has yet to get its routes and budgets")))
+        })
     }
 
     /// Returns an agent for the wait, and begins the trials that a bot still owes.
@@ -147,10 +159,8 @@ impl Source for Leader {
             api.raft.read(|state| {
                 names.iter().try_for_each(|name| {
                     let agent = state.agent(&resource::parse_agent("names", name)?);
-                    let uncertified = agent
-                        .filter(|_| self.proves_access)
-                        .and_then(|it| api.uncertified(state, &it.spec, &self.certified));
-                    visit(name, agent.map(|agent| self.show(state, agent)).as_ref(), uncertified)
+                    let lack = agent.and_then(|agent| self.lack(state, agent));
+                    visit(name, agent.map(|agent| self.show(state, agent)).as_ref(), lack)
                 })
             })?;
             tokio::task::yield_now().await;
@@ -265,6 +275,7 @@ impl Service {
             proves_access && self.api.raft.read(|state| !state.host_names().is_empty());
         let certified: Certified =
             if needs_names { self.api.ask_for_certificates().await } else { Certified::new() };
+        let index: u64 = *self.api.raft.applied_index().borrow();
         let leader = Leader {
             api: self.api.clone(),
             proves_bots_since: proves.then(Instant::now),
@@ -274,6 +285,7 @@ impl Service {
             role: caller.role(),
             must_serve,
             proves_access,
+            index,
             certified,
         };
         let waiting = Waiting::begin(leader, wait).await?;

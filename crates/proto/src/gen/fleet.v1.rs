@@ -32404,7 +32404,8 @@ pub mod secret_service_client {
         /// Before a value replaces a secret of a model route, a node tries it at the route's provider. If
         /// the provider refuses it, the call fails with the reason KEY_REFUSED, and the present value
         /// stays. If the node is away, or the provider fails or stays silent, the reason is KEY_UNTRIED.
-        /// Allow the call 230 seconds, because a slow model can take 200.
+        /// The call succeeds once the nodes of the fleet's agents have the value, and fails with
+        /// NODE_UNREACHABLE after 25 seconds. Allow the call 230 seconds, because a slow model can take 200.
         pub async fn set_secret(
             &mut self,
             request: impl tonic::IntoRequest<super::SetSecretRequest>,
@@ -32534,7 +32535,8 @@ pub mod secret_service_server {
         /// Before a value replaces a secret of a model route, a node tries it at the route's provider. If
         /// the provider refuses it, the call fails with the reason KEY_REFUSED, and the present value
         /// stays. If the node is away, or the provider fails or stays silent, the reason is KEY_UNTRIED.
-        /// Allow the call 230 seconds, because a slow model can take 200.
+        /// The call succeeds once the nodes of the fleet's agents have the value, and fails with
+        /// NODE_UNREACHABLE after 25 seconds. Allow the call 230 seconds, because a slow model can take 200.
         async fn set_secret(
             &self,
             request: tonic::Request<super::SetSecretRequest>,

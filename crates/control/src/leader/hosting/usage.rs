@@ -13,8 +13,8 @@ use std::{
 };
 
 use fleet_core::{
-    Operation, State,
-    model::{PurgeStage, Usage},
+    Agent, Operation, State,
+    model::{NodeStatus, PurgeStage, Usage},
 };
 use fleet_proto::{
     convert::usage::parse_tally,
@@ -22,7 +22,7 @@ use fleet_proto::{
 };
 use fleet_raft::Node;
 use fleet_runtime::clock;
-use fleet_types::{AgentId, Day, FleetName, NodeId};
+use fleet_types::{AgentId, Day, FleetName, NodeId, NodeName};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -56,6 +56,8 @@ pub struct Meters {
     pub(in crate::leader) refusals: super::refusals::Refusals,
     /// The most that the open calls of each node may still use.
     reserved: Mutex<BTreeMap<NodeId, Reservations>>,
+    /// The index of the log up to which each node has its routes, keys and budgets.
+    route_indexes: Mutex<BTreeMap<NodeId, u64>>,
     /// Reasons why the entries of nodes with routes do not work.
     problems: Mutex<BTreeMap<NodeId, String>>,
     /// Reasons why routes fail on each node, by `fleet/route`.
@@ -102,6 +104,26 @@ impl Meters {
     /// Returns a number that changes after usage or reservations have changed.
     pub(in crate::leader) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
+    }
+
+    /// Notes that a node has the routes, keys and budgets that follow from the log up to `index`.
+    pub(in crate::leader) fn note_routes(&self, node: NodeId, index: u64) {
+        self.route_indexes.lock().expect("no holder panics").insert(node, index);
+    }
+
+    /// Returns the node of an agent, if that node may still use the routes, keys or budgets from
+    /// before the entry `index` of the log.
+    pub fn node_with_old_routes<'a>(
+        &self,
+        state: &'a State,
+        agent: &Agent,
+        index: u64,
+    ) -> Option<&'a NodeName> {
+        let has_routes: bool = !state.fleets().get(&agent.id.fleet)?.models.routes.is_empty();
+        let node = state.nodes().get(&agent.placement.as_ref()?.node)?;
+        let indexes = self.route_indexes.lock().expect("no holder panics");
+        let is_behind: bool = indexes.get(&node.id).is_none_or(|known| *known < index);
+        (has_routes && is_behind && node.status == NodeStatus::Active).then_some(&node.name)
     }
 
     /// Replaces the reservations of a node.

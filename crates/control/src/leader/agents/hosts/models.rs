@@ -211,6 +211,7 @@ impl Exchange<'_> {
             self.sent = Some(routes);
             self.try_bots(previous.as_ref());
         }
+        self.leader.meters.note_routes(self.node(), index);
         Ok(())
     }
 }
