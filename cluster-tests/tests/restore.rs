@@ -1,8 +1,8 @@
 //! A restore destroys nothing, says what is true, and gets past a damaged HOME.
 
-use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, time::Instant};
+use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, process::Command, time::Instant};
 
-use cluster_tests::{CALM, Cluster, Said, until};
+use cluster_tests::{CALM, Cluster, Said, checkout, until};
 use serde_json::Value;
 
 use crate::{
@@ -13,6 +13,7 @@ use crate::{
 
 const PAY: [&str; 7] =
     ["task", "submit", "f/payer", "--key", "pay-17", "--", "echo paid >> memory"];
+const NEW_PASSWORD: &str = "another password";
 const DEEP: &str = "$(printf '%0202d/' $(seq 20))";
 
 fn shell(cluster: &Cluster, agent: &str, script: &str) -> String {
@@ -22,7 +23,19 @@ fn shell(cluster: &Cluster, agent: &str, script: &str) -> String {
 fn restore(cluster: &Cluster, folder: &Path, options: &[&str]) -> Said {
     let place = ["--advertise", "10.87.0.2", "--name", "n2", "--no-start"];
     let restore = [&["restore", "--from", folder.to_str().unwrap()], &place[..], options].concat();
-    cluster.on_with(2, &[], &restore, "another password\nn1\ndone\n")
+    cluster.on_with(2, &[], &restore, &format!("{NEW_PASSWORD}\nn1\ndone\n"))
+}
+
+/// Gives a repository another password than the recovery code, as its owner may.
+fn change_password(cluster: &Cluster, folder: &Path, old: &str) {
+    let file = cluster.shared().join("password");
+    fs::write(&file, NEW_PASSWORD).unwrap();
+    restic(folder, old, &["key", "passwd", "--new-password-file", file.to_str().unwrap()]);
+    // The new key would make each of the many later calls of restic compute for half a second.
+    let mut weaken = Command::new("node");
+    weaken.arg(checkout("cluster-tests/tools/quick-restic/weaken-key.mjs"));
+    weaken.env("RESTIC_REPOSITORY", folder).env("RESTIC_PASSWORD", NEW_PASSWORD);
+    assert!(weaken.status().unwrap().success());
 }
 
 /// Changes a byte in the middle of the largest object.
@@ -100,10 +113,7 @@ fn a_damaged_home_waits_alone_and_a_named_backup_is_neither_mixed_nor_removed() 
     cluster.power_off(1);
     cluster.add_hosts(2);
     fs::rename(before, &folder).unwrap();
-    let file = cluster.shared().join("password");
-    fs::write(&file, "another password").unwrap();
-    let passwd = ["key", "passwd", "--new-password-file", file.to_str().unwrap()];
-    restic(&folder, set.out.trim(), &passwd);
+    change_password(&cluster, &folder, set.out.trim());
     damage(&folder);
 
     let said = restore(&cluster, &folder, &[]);

@@ -11,7 +11,9 @@ use tokio::{
 };
 use tokio_rustls::{
     TlsConnector,
-    rustls::{ClientConfig, RootCertStore, pki_types::CertificateDer},
+    rustls::{
+        ClientConfig, NamedGroup, RootCertStore, crypto::CryptoProvider, pki_types::CertificateDer,
+    },
 };
 
 /// A client that opens a connection for each request.
@@ -60,8 +62,14 @@ impl Client {
     pub(crate) fn trusting(address: SocketAddr, certificate: CertificateDer<'static>) -> Self {
         let mut roots: RootCertStore = RootCertStore::empty();
         roots.add(certificate).expect("a certificate");
-        let tls: ClientConfig =
-            fleet_client::tls::client_builder().with_root_certificates(roots).with_no_client_auth();
+        // Each request has a handshake, and a listener that may choose takes the far slower P-384.
+        let mut provider: CryptoProvider = Arc::unwrap_or_clone(fleet_client::tls::provider());
+        provider.kx_groups.retain(|group| group.name() == NamedGroup::X25519);
+        let tls: ClientConfig = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()
+            .expect("the default versions")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
         Self { tls: Some(Arc::new(tls)), ..Self::plain(address) }
     }
 
