@@ -460,6 +460,38 @@ mod tests {
 
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn without_a_leader_a_node_spends_only_its_share() {
+        let folder = tempfile::tempdir().unwrap();
+        let counters = Arc::new(Counters::open(folder.path().join("usage")));
+        let fleet = FleetRoutes {
+            allowance: Some(Allowance { tokens_per_day: 3_000, ..Allowance::default() }),
+            nodes: 3,
+            agents: [("a".into(), Allowance::default())].into(),
+            ..FleetRoutes::default()
+        };
+        let (fleets, day) = ([("f".into(), fleet)].into(), counters.today().0);
+        let routes = SetRoutesRequest { fleets, day, ..SetRoutesRequest::default() };
+        let budgets = Budgets::new(counters, watch::channel(Some(Arc::new(routes))).1);
+        let agent: AgentId = "f/a".parse().unwrap();
+        let book: BookUsage = Arc::new(|_, _, _| {});
+        let admit = || budgets.try_admit(&agent, &Facts::default(), &[], &book).ok().flatten();
+        let mut spent: u64 = 0;
+        while let Some(permit) = admit() {
+            let counts = TokenCounts { output: 100, ..TokenCounts::default() };
+            spent += permit.charge("r", "m", counts, None).tokens();
+            drop(permit);
+            tokio::time::advance(MINUTE).await;
+        }
+        assert!((700..=1_000).contains(&spent), "{spent}");
+
+        // A leader polls again. News of the other nodes may take a moment longer.
+        budgets.reserved();
+        assert!(admit().is_none());
+        tokio::time::advance(NEWS_TIME).await;
+        assert!(admit().is_some());
+    }
+
     #[test]
     fn days_and_months_end_without_news_from_the_leader() {
         let folder = tempfile::tempdir().unwrap();

@@ -126,6 +126,23 @@ fn a_long_chat_fits_and_a_long_message_names_both_sizes() {
 }
 
 #[test]
+fn ollama_gets_no_table_of_numbers_that_it_would_cut() {
+    run(async |bed| {
+        let (server, sizes) = server(false).await;
+        apply(bed, &server, "provider: ollama,", "").await.unwrap();
+        let node = bed.node(1);
+        let bot: Client = node.for_agents().with_bearer(&node.key_of("f/a"));
+        // Both texts have 4,000 bytes, but each sign of the table is a token.
+        let (words, table): (String, String) = ("word ".repeat(800), "47,1.50;".repeat(500));
+        turn(&bot, &[words.as_str()]).await.json(200);
+        sizes.lock().unwrap().clear();
+        let refusal: Answer = turn(&bot, &[table.as_str()]).await;
+        assert_eq!(refusal.status, 400, "{refusal:?}");
+        assert!(sizes.lock().unwrap().is_empty());
+    });
+}
+
+#[test]
 fn an_apply_names_a_small_context_and_the_step_for_which_it_waits() {
     run(async |bed| {
         let (server, _) = server(true).await;

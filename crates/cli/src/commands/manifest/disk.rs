@@ -91,6 +91,22 @@ mod tests {
     }
 
     #[test]
+    fn a_single_file_that_git_ignores_needs_a_stated_choice() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join("keys")).unwrap();
+        fs::write(folder.path().join(".gitignore"), ".env\nkeys/").unwrap();
+        let mut beside = Directory(folder.path());
+        for name in [".env", "keys/key.json"] {
+            fs::write(folder.path().join(name), "swordfish").unwrap();
+            let refusal = beside.read(name, &mut |_| Ok(())).unwrap_err();
+            assert!(refusal.to_string().contains("gitignored: store"), "{refusal}");
+            assert!(beside.read_with(name, GitIgnored::Skip, &mut |_| Ok(())).is_err());
+            beside.read_with(name, GitIgnored::Store, &mut |_| Ok(())).unwrap();
+        }
+        beside.read(".gitignore", &mut |_| Ok(())).unwrap();
+    }
+
+    #[test]
     fn a_missing_file_and_a_link_in_a_folder_are_named() {
         let folder = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("elsewhere", folder.path().join("link")).unwrap();
