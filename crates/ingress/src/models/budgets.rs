@@ -8,7 +8,8 @@
 //! A new call begins while the open calls leave anything of a budget, and otherwise waits. So only
 //! the last call can exceed the budget, as long as calls stay within their reservations. If
 //! several nodes serve a fleet, each node keeps its open and recent calls within an equal share of
-//! the rest of the fleet's budget.
+//! the rest of the fleet's budget. A call stays recent until the leader has polled its usage, so
+//! the share also holds without a leader.
 //!
 //! A single reservation can cover a whole modest budget. One silent call is therefore left out, so
 //! that a hung call does not stop its fleet. If that call recovers, it can exceed the budget, too.
@@ -81,7 +82,9 @@ struct Reservation {
 struct Calls {
     /// The reservations of open calls, by the id of the permit.
     open: BTreeMap<u64, Reservation>,
-    /// The usage of the calls that ended within [`NEWS_TIME`].
+    /// The usage of the calls that have ended since the leader's latest poll.
+    unpolled: Reserved,
+    /// The usage that the leader has polled within [`NEWS_TIME`].
     recent: VecDeque<(Instant, Reserved)>,
     /// The beginnings of the last minute's calls, for agents with a limit.
     begun: BTreeMap<AgentId, VecDeque<Instant>>,
@@ -172,6 +175,13 @@ impl Budget {
 }
 
 impl Calls {
+    fn note_poll(&mut self) {
+        if self.unpolled != Reserved::default() {
+            self.recent.push_back((Instant::now(), std::mem::take(&mut self.unpolled)));
+        }
+        self.forget_old();
+    }
+
     fn forget_old(&mut self) {
         let now: Instant = Instant::now();
         self.recent.drain(..self.recent.partition_point(|(at, _)| now - *at >= NEWS_TIME));
@@ -197,7 +207,8 @@ impl Calls {
             return reserved < rest;
         }
         let free: u64 = rest.saturating_sub(budget.sum(fleet.reserved_elsewhere.iter()));
-        let recent: u64 = budget.sum(self.recent.iter().map(|(_, amount)| amount));
+        let recent: u64 =
+            budget.sum(self.recent.iter().map(|(_, amount)| amount).chain([&self.unpolled]));
         reserved.saturating_add(recent) < free.div_ceil(fleet.nodes.into())
     }
 
@@ -240,10 +251,11 @@ impl Budgets {
         self.calls.lock().expect("no holder panics")
     }
 
-    /// Returns the reservations that other nodes must respect, by fleet. Forgets idle fleets.
+    /// Answers the leader's poll with the reservations that other nodes must respect, by fleet.
+    /// Forgets idle fleets.
     pub(super) fn reserved(&self) -> BTreeMap<String, Reserved> {
         let mut all: MutexGuard<'_, BTreeMap<FleetName, Calls>> = self.calls();
-        all.values_mut().for_each(Calls::forget_old);
+        all.values_mut().for_each(Calls::note_poll);
         all.retain(|_, it| !(it.open.is_empty() && it.recent.is_empty() && it.begun.is_empty()));
         let busy = all.iter().filter(|(_, calls)| calls.open.len() > 1);
         busy.map(|(fleet, calls)| (fleet.to_string(), calls.reserved())).collect()
@@ -402,7 +414,8 @@ impl Budgets {
             let _ = timeout(RECHECK, next_end).await;
         }
         let why: String = format!(
-            "open calls have reserved the rest of a budget for {} s. Try again, or raise it",
+            "open calls, or calls that no leader has counted, have held the rest of a budget for \
+             {} s. Try again, or raise it",
             WAIT_MAX.as_secs()
         );
         Err(too_many(why, NEWS_TIME))
@@ -438,8 +451,8 @@ impl Permit {
         let output = counts.output.saturating_add(estimated);
         self.budgets.answers.lock().expect("no holder panics").note(&self.agent, output);
         if let Some(calls) = self.budgets.calls().get_mut(&self.agent.fleet) {
-            let used: Reserved = Reserved { tokens: counts.tokens(), cost: counts.cost };
-            calls.recent.push_back((Instant::now(), used));
+            calls.unpolled.tokens = calls.unpolled.tokens.saturating_add(counts.tokens());
+            calls.unpolled.cost = calls.unpolled.cost.saturating_add(counts.cost);
         }
         counts
     }
