@@ -5,6 +5,9 @@ use super::scanner::{Path, Text};
 /// Bytes of UTF-8 that make about one token.
 pub(super) const TOKEN_BYTES: u64 = 4;
 
+/// Bytes of plain words, without digits and punctuation, that make about one token.
+const WORD_TOKEN_BYTES: u64 = 5;
+
 /// Tokens of a picture, recording or file. Providers scale pictures down, so sizes say little.
 pub(super) const MEDIA_TOKENS: u64 = 1_000;
 
@@ -24,6 +27,8 @@ const ENCODED_BYTES_MIN: u64 = 64;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Content {
     pub(super) text_bytes: u64,
+    /// The digits and marks of punctuation among those bytes.
+    pub(super) signs: u64,
     /// Number of pictures, recordings and files.
     pub(super) media: u64,
 }
@@ -32,6 +37,13 @@ impl Content {
     /// Returns the estimated tokens.
     pub(super) fn tokens(self) -> u64 {
         self.text_bytes.div_ceil(TOKEN_BYTES) + self.media * MEDIA_TOKENS
+    }
+
+    /// Returns an estimate that also suits tables and code. Many local models make a token of each
+    /// digit and each mark.
+    pub(super) fn dense_tokens(self) -> u64 {
+        let words: u64 = self.text_bytes.saturating_sub(self.signs) / WORD_TOKEN_BYTES;
+        self.tokens().max(self.signs + words + self.media * MEDIA_TOKENS)
     }
 }
 

@@ -65,7 +65,7 @@ impl Admitted<'_> {
         is_last: bool,
     ) -> Result<Response<Body>, Failed> {
         let (route, model): (&str, &str) = target.names();
-        let overflow = entry.contexts.would_cut(target, self.facts.input.tokens());
+        let overflow = entry.contexts.would_cut(target, self.facts.input.dense_tokens());
         if let Some(overflow) = overflow.filter(|_| target.subject.is_conversation) {
             if !self.is_repeat {
                 let fault: Fault = Fault::new(Cause::Request, overflow.to_string());

@@ -283,7 +283,10 @@ impl Visitor for Facts {
             | "voice" | "signature" | "thoughtSignature" | "thought_signature"
             | "encrypted_content" => {}
             _ if is_media(path, text) => self.input.media += 1,
-            _ => self.input.text_bytes += text.bytes,
+            _ => {
+                self.input.text_bytes += text.bytes;
+                self.input.signs += text.signs;
+            }
         }
     }
 

@@ -59,6 +59,8 @@ pub(super) struct Text {
     pub(super) head: Vec<u8>,
     /// Length in UTF-8.
     pub(super) bytes: u64,
+    /// Number of digits and marks of punctuation.
+    pub(super) signs: u64,
     /// Place in the input, with the quotes.
     pub(super) span: Range<usize>,
 }
@@ -66,6 +68,8 @@ pub(super) struct Text {
 impl Text {
     fn push(&mut self, bytes: &[u8]) {
         self.bytes += bytes.len() as u64;
+        let is_sign = |it: &&u8| it.is_ascii_digit() || it.is_ascii_punctuation();
+        self.signs += bytes.iter().filter(is_sign).count() as u64;
         self.head.extend_from_slice(&bytes[..bytes.len().min(HEAD_BYTES - self.head.len())]);
     }
 }
@@ -299,6 +303,7 @@ impl Scanner {
             _ => {
                 self.text.head.clear();
                 self.text.bytes = 0;
+                self.text.signs = 0;
                 self.text.span.start = self.offset;
                 if byte == b'"' {
                     return State::Text;
