@@ -15,7 +15,7 @@ use serde::{
 };
 
 use super::{
-    files::{Files, Folder, TextOr, looks_like_path},
+    files::{Files, Folder, GitIgnored, TextOr, looks_like_path},
     parts::{is_default, stated},
 };
 
@@ -245,7 +245,8 @@ fn owner_keys<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<OwnerKey>, D::Er
 /// When the file is missing, empty, too long or no text.
 pub fn read_persona(from: &str, beside: &mut dyn Folder) -> Result<String> {
     let mut text = String::new();
-    beside.read(from, &mut |file| {
+    // A persona has no key `gitignored`, and is meant for the model anyway.
+    beside.read_with(from, GitIgnored::Store, &mut |file| {
         ensure!(file.path.is_empty(), "{from} is a folder: name one file");
         text = Text::from_bytes(from.into(), file.content)?.text;
         Ok(())

@@ -22,6 +22,7 @@ impl Folder for Directory<'_> {
 
     fn read(&mut self, from: &str, add: &mut dyn FnMut(ManifestFile) -> Result<()>) -> Result<()> {
         gitignore::refuse_ignored(&self.0.join(from))?;
+        gitignore::refuse_ignored_file(self.0, from)?;
         self.read_with(from, GitIgnored::Store, add)
     }
 
@@ -32,6 +33,9 @@ impl Folder for Directory<'_> {
         ignored: GitIgnored,
         add: &mut dyn FnMut(ManifestFile) -> Result<()>,
     ) -> Result<()> {
+        if ignored == GitIgnored::Skip {
+            gitignore::refuse_ignored_file(self.0, from)?;
+        }
         let reading = |path: &Path| format!("reading {}", path.display());
         let source = self.0.join(from);
         // The manifest may name a link. Links further down could lead to files that nobody meant.

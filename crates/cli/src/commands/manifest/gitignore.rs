@@ -16,11 +16,21 @@ const ENTRIES_MAX: usize = 100_000;
 ///
 /// The user's global rules count, too, because many people name `.env` only there.
 pub(super) fn kept(source: &Path) -> Result<BTreeSet<PathBuf>> {
+    kept_from(source, source)
+}
+
+/// Works like [`kept`], but the rules also apply to the way from the folder `top` down to `source`.
+fn kept_from(top: &Path, source: &Path) -> Result<BTreeSet<PathBuf>> {
     let is_in_repository = source.ancestors().any(|folder| folder.join(".git").exists());
-    let mut walk = WalkBuilder::new(source);
+    let mut walk = WalkBuilder::new(top);
     walk.hidden(false).ignore(false);
     // The rules of folders above a repository end at its root.
-    walk.require_git(is_in_repository).filter_entry(|entry| entry.file_name() != ".git");
+    walk.require_git(is_in_repository);
+    let wanted: PathBuf = source.to_owned();
+    walk.filter_entry(move |entry| {
+        let is_on_way: bool = wanted.starts_with(entry.path());
+        is_on_way || entry.path().starts_with(&wanted) && entry.file_name() != ".git"
+    });
     let mut kept = BTreeSet::new();
     for entry in walk.build() {
         let entry = entry?;
@@ -60,6 +70,22 @@ pub(super) fn refuse_ignored(source: &Path) -> Result<()> {
          skip` or `gitignored: store` beside `from` in a manifest",
         some_of(&names),
         source.display()
+    );
+    Ok(())
+}
+
+/// Refuses the single file `from` if Git ignores that file, or a folder on the way to it.
+pub(super) fn refuse_ignored_file(directory: &Path, from: &str) -> Result<()> {
+    // The read that follows names a missing file.
+    let Some(file) = directory.join(from).canonicalize().ok().filter(|it| it.is_file()) else {
+        return Ok(());
+    };
+    let directory: PathBuf = directory.join(".").canonicalize()?;
+    let top = file.ancestors().find(|it| *it == directory).or(file.parent()).unwrap_or(&file);
+    ensure!(
+        kept_from(top, &file)?.contains(&file),
+        "Git ignores {from:?}, and such files often hold keys: store it as a secret, or write \
+         `gitignored: store` beside `from` in a manifest"
     );
     Ok(())
 }
