@@ -216,3 +216,25 @@ impl TaskLog {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_purge_finds_the_output_by_the_links_of_release_0_8() {
+        let data = tempfile::tempdir().unwrap();
+        let directory: PathBuf = data.path().join("task-logs");
+        fs::create_dir(&directory).unwrap();
+        let stored = [("7", "7.f+a"), ("7-masked", "7-masked.f+a"), ("8", "8.f+b"), ("9", "9.f")];
+        for (output, link) in stored {
+            fs::write(directory.join(output), "output").unwrap();
+            symlink(output, directory.join(link)).unwrap();
+        }
+        let left = || stored.map(|(output, _)| directory.join(output).exists());
+        erase(data.path(), &ending_of(&"f/a".parse().unwrap())).unwrap();
+        assert_eq!(left(), [false, false, true, true]);
+        erase(data.path(), "f").unwrap();
+        assert_eq!(left(), [false; 4]);
+    }
+}
