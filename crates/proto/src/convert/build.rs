@@ -1,4 +1,4 @@
-//! Conversions of the build of an agent, for the API and for the disk.
+//! Conversions of the build of an agent to and from the API.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use fleet_types::limits::BUILD_INPUTS_MAX;
 use tonic::Status;
 
 use super::{api::check_variables, files::check_path, setup};
-use crate::{error::invalid_field, storage, v1};
+use crate::{error::invalid_field, v1};
 
 /// Message of an agent that cannot start yet. The leader looks at the node's builds when it reads
 /// this message.
@@ -44,13 +44,4 @@ pub fn covers(input: &str, path: &str) -> bool {
 pub(super) fn show(build: &Build) -> v1::Build {
     let Build { step, inputs, variables } = build.clone();
     v1::Build { command: step.command, timeout_seconds: step.timeout_seconds, inputs, variables }
-}
-
-pub(super) fn put(build: &Build) -> storage::Build {
-    let Build { step, inputs, variables } = build.clone();
-    storage::Build { step: Some(setup::put(&step)), inputs, variables }
-}
-
-pub(super) fn get(storage::Build { step, inputs, variables }: storage::Build) -> Box<Build> {
-    Box::new(Build { step: setup::get(step.unwrap_or_default()), inputs, variables })
 }

@@ -1,10 +1,10 @@
-//! Conversions of the setup of an agent, for the API and for the disk.
+//! Conversions of the setup of an agent to and from the API.
 
 use fleet_core::model::Setup;
 use fleet_types::limits::{COMMAND_WORD_BYTES_MAX, START_TIMEOUT_S_MAX};
 use tonic::Status;
 
-use crate::{error::invalid_field, storage, v1};
+use crate::{error::invalid_field, v1};
 
 /// Folder in HOME that holds the results of the setup. Copies and backups lack the folder.
 pub const FOLDER: &str = ".fleet-setup";
@@ -44,12 +44,4 @@ pub(super) fn parse_step(key: &str, command: String, seconds: u32) -> Result<Set
 
 pub(super) fn show(setup: &Setup) -> v1::Setup {
     v1::Setup { command: setup.command.clone(), timeout_seconds: setup.timeout_seconds }
-}
-
-pub(super) fn put(setup: &Setup) -> storage::Setup {
-    storage::Setup { command: setup.command.clone(), timeout_seconds: setup.timeout_seconds }
-}
-
-pub(super) fn get(setup: storage::Setup) -> Setup {
-    Setup { command: setup.command, timeout_seconds: setup.timeout_seconds }
 }

@@ -1,125 +1,179 @@
-//! Conversions of grants and of the audit to and from their stored form.
+//! Stored forms of grants, the audit, the cluster's domain, notifiers, and new encryption keys.
 
 use fleet_core::{
-    commands::{AcceptInvitation, CreateGrant},
-    model::{AuditEntry, AuditNote, Grant, Provisioning},
+    SealedPlace,
+    commands::{
+        AcceptInvitation, ConfirmGrant, CreateGrant, CreateNotifier, DeleteNotifier,
+        EndCertificates, RecordAccess, RecordTold, Reseal, Resealed, RevokeGrant, SetLoginSession,
+        SetSite,
+    },
+    model::{
+        AuditEntry, AuditNote, Feed, FleetNews, Grant, GrantLogin, LoginSession, LoginSubject,
+        Notifier, Provisioning, SitePart, SiteValue, TextKey, ToldProblem,
+    },
 };
-use fleet_types::{FleetName, Timestamp};
+use fleet_types::TaskId;
 
 use super::{
-    Result,
-    bounds::{get_bounds, put_bounds},
-    get_grant_role, get_right, hash, need, parse, put_grant_role, put_right,
+    Malformed, Result,
+    agents::get_id,
+    pair::{Stored, get, ignore, put_default},
 };
-use crate::storage as wire;
+use crate::storage::{self as wire, resealed::Kind};
 
-fn get_fleets(fleets: &[String]) -> Result<Vec<FleetName>> {
-    fleets.iter().map(|fleet| parse("fleet", fleet)).collect()
-}
+pair!(Grant => wire::GrantRecord {
+    name,
+    id as "grant id",
+    space as "grant id",
+    secret_sha256,
+    login,
+    role,
+    may,
+    invitation_sha256,
+    fleets,
+    provisioning,
+    expires => expires_ms,
+    created => created_ms,
+    is_unconfirmed,
+});
+required!(Grant => wire::GrantRecord, "grant");
+pair!(Provisioning => wire::Provisioning { prefix, fleets, bounds, provider_urls });
 
-fn put_provisioning(limits: &Provisioning) -> wire::Provisioning {
-    wire::Provisioning {
-        prefix: limits.prefix.to_string(),
-        fleets: limits.fleets,
-        bounds: Some(put_bounds(&limits.bounds)),
-        provider_urls: limits.provider_urls.clone(),
+pair!(GrantLogin => wire::GrantLogin {
+    sessions,
+    (subject) => (email, group) by (put_subject, get_subject),
+});
+
+fn put_subject(subject: &LoginSubject) -> (String, String) {
+    match subject.clone() {
+        LoginSubject::Email(email) => (email, String::new()),
+        LoginSubject::Group(group) => (String::new(), group),
     }
 }
 
-fn get_provisioning(limits: wire::Provisioning) -> Result<Provisioning> {
-    Ok(Provisioning {
-        prefix: parse("prefix", &limits.prefix)?,
-        fleets: limits.fleets,
-        bounds: get_bounds(need("bounds", limits.bounds)?)?,
-        provider_urls: limits.provider_urls,
-    })
+fn get_subject(email: String, group: String) -> Result<LoginSubject> {
+    Ok(if email.is_empty() { LoginSubject::Group(group) } else { LoginSubject::Email(email) })
 }
 
-pub(super) fn put_grant(grant: &Grant) -> wire::GrantRecord {
-    wire::GrantRecord {
-        name: grant.name.to_string(),
-        id: grant.id.to_string(),
-        space: grant.space.as_ref().map(ToString::to_string).unwrap_or_default(),
-        secret_sha256: grant.secret_sha256.to_vec(),
-        login: grant.login.as_ref().map(super::site::put_login),
-        role: put_grant_role(grant.role),
-        may: grant.may.iter().copied().map(put_right).collect(),
-        invitation_sha256: grant.invitation_sha256.map(Vec::from).unwrap_or_default(),
-        fleets: grant.fleets.iter().map(ToString::to_string).collect(),
-        provisioning: grant.provisioning.as_deref().map(put_provisioning),
-        expires_ms: grant.expires.map_or(0, |at| at.0),
-        created_ms: grant.created.0,
-        is_unconfirmed: grant.is_unconfirmed,
+pair!(LoginSession => wire::LoginSession {
+    secret_sha256,
+    person,
+    expires => expires_ms,
+    provider => provider_revision,
+});
+// An absent session fails like an empty session, whose hash is too short.
+required!(LoginSession => wire::LoginSession, "hash");
+
+pair!(CreateGrant => wire::CreateGrant { grant, ttl_ms, renews });
+pair!(AcceptInvitation => wire::AcceptInvitation { name, id as "grant id", secret_sha256 });
+pair!(SetLoginSession => wire::SetLoginSession { grant, grant_id as "id of a grant", session });
+transparent!(ConfirmGrant { name } => String);
+transparent!(RevokeGrant { name } => String);
+pair!(EndCertificates => wire::EndCertificates {});
+
+pair!(AuditEntry => wire::AuditRecord { serial, at => at_ms, note });
+pair!(AuditNote => wire::AuditNote { caller, action, fleets, subjects, subject_count, fields });
+required!(AuditNote => wire::AuditNote, "note");
+pair!(RecordAccess => wire::RecordAccess {});
+
+pair!(SiteValue => wire::SiteRecord {
+    sealed,
+    revision,
+    (part) => (part, number) by (put_part, get_part),
+});
+
+pair!(SetSite => wire::SiteRecord {
+    sealed,
+    (part) => (part, number) by (put_part, get_part),
+    () => (revision) by (put_default, ignore),
+});
+
+fn put_part(part: &SitePart) -> (String, u64) {
+    (part.as_str().into(), part.number())
+}
+
+fn get_part(name: String, number: u64) -> Result<SitePart> {
+    let mut parts = SitePart::ALL.into_iter().chain([SitePart::Host(number)]);
+    parts.find(|it| it.as_str() == name).ok_or(Malformed::Field("part of the domain's settings"))
+}
+
+pair!(Notifier => wire::NotifierRecord {
+    name,
+    fleet,
+    salt,
+    sealed,
+    created => created_ms,
+    told,
+    feed,
+    () => (delivered) by (put_default, ignore),
+});
+pair!(ToldProblem => wire::ToldProblem {
+    reason,
+    subject,
+    title,
+    since => since_ms,
+    told => told_ms,
+});
+pair!(Feed => wire::Feed { prefix, sequence, pending });
+pair!(FleetNews => wire::FleetNews { sequence, fleet, id => unique_id, step, at => at_ms });
+
+transparent!(CreateNotifier { notifier } => wire::NotifierRecord);
+transparent!(DeleteNotifier { name } => String);
+
+impl Stored<wire::NotifierRecord> for RecordTold {
+    fn put(&self) -> wire::NotifierRecord {
+        let Self { name, salt, told, delivered } = self;
+        wire::NotifierRecord {
+            name: name.put(),
+            salt: salt.clone(),
+            told: told.put(),
+            delivered: delivered.clone(),
+            ..wire::NotifierRecord::default()
+        }
+    }
+
+    fn get(stored: wire::NotifierRecord) -> Result<Self> {
+        let delivered: Vec<u64> = stored.delivered.clone();
+        let Notifier { name, salt, told, .. } = get(stored)?;
+        Ok(Self { name, salt, told, delivered })
     }
 }
 
-pub(super) fn get_grant(grant: &wire::GrantRecord) -> Result<Grant> {
-    let invitation = &grant.invitation_sha256;
-    Ok(Grant {
-        name: parse("grant", &grant.name)?,
-        id: parse("grant id", &grant.id)?,
-        space: (!grant.space.is_empty()).then(|| parse("grant id", &grant.space)).transpose()?,
-        secret_sha256: hash(&grant.secret_sha256)?,
-        login: grant.login.clone().map(super::site::get_login).transpose()?,
-        role: get_grant_role(grant.role)?,
-        may: grant.may.iter().copied().map(get_right).collect::<Result<_>>()?,
-        invitation_sha256: (!invitation.is_empty()).then(|| hash(invitation)).transpose()?,
-        fleets: get_fleets(&grant.fleets)?,
-        provisioning: grant.provisioning.clone().map(get_provisioning).transpose()?.map(Box::new),
-        expires: (grant.expires_ms > 0).then_some(Timestamp(grant.expires_ms)),
-        created: Timestamp(grant.created_ms),
-        is_unconfirmed: grant.is_unconfirmed,
+pair!(Reseal => wire::Reseal { values });
+pair!(Resealed => wire::Resealed {
+    previous_tag,
+    sealed,
+    (place) => (kind, fleet, name, number) by (put_place, get_place),
+});
+
+fn put_place(place: &SealedPlace) -> (i32, String, String, u64) {
+    let (kind, fleet, name, number): (Kind, &str, &str, u64) = match place {
+        SealedPlace::Secret(fleet, name, version) => {
+            (Kind::Secret, fleet.as_str(), name.as_str(), *version)
+        }
+        SealedPlace::Site(part) => (Kind::Site, "", part.as_str(), part.number()),
+        SealedPlace::BackupTarget => (Kind::BackupTarget, "", "", 0),
+        SealedPlace::Notifier(name) => (Kind::Notifier, "", name.as_str(), 0),
+        SealedPlace::Schedule((fleet, name)) => (Kind::Schedule, fleet.as_str(), name.as_str(), 0),
+        SealedPlace::Text(TextKey::Prompt(task)) => (Kind::Prompt, "", "", task.0),
+        SealedPlace::Text(TextKey::Result(task)) => (Kind::Result, "", "", task.0),
+        SealedPlace::Webhook(id, serial) => {
+            (Kind::Webhook, id.fleet.as_str(), id.agent.as_str(), *serial)
+        }
+    };
+    (kind.into(), fleet.into(), name.into(), number)
+}
+
+fn get_place(kind: i32, fleet: String, name: String, number: u64) -> Result<SealedPlace> {
+    Ok(match Kind::try_from(kind).unwrap_or(Kind::Unspecified) {
+        Kind::Unspecified => return Err(Malformed::Field("kind of an encrypted value")),
+        Kind::Secret => SealedPlace::Secret(get(fleet)?, get(name)?, number),
+        Kind::Site => SealedPlace::Site(get_part(name, number)?),
+        Kind::BackupTarget => SealedPlace::BackupTarget,
+        Kind::Notifier => SealedPlace::Notifier(get(name)?),
+        Kind::Schedule => SealedPlace::Schedule((get(fleet)?, get(name)?)),
+        Kind::Prompt => SealedPlace::Text(TextKey::Prompt(TaskId(number))),
+        Kind::Result => SealedPlace::Text(TextKey::Result(TaskId(number))),
+        Kind::Webhook => SealedPlace::Webhook(get_id(fleet, name)?, number),
     })
-}
-
-pub(super) fn put_create_grant(create: &CreateGrant) -> wire::CreateGrant {
-    wire::CreateGrant {
-        grant: Some(put_grant(&create.grant)),
-        ttl_ms: create.ttl_ms,
-        renews: create.renews,
-    }
-}
-
-pub(super) fn get_create_grant(create: wire::CreateGrant) -> Result<CreateGrant> {
-    Ok(CreateGrant {
-        grant: get_grant(&need("grant", create.grant)?)?,
-        ttl_ms: create.ttl_ms,
-        renews: create.renews,
-    })
-}
-
-pub(super) fn put_accept(accept: &AcceptInvitation) -> wire::AcceptInvitation {
-    wire::AcceptInvitation {
-        name: accept.name.to_string(),
-        id: accept.id.to_string(),
-        secret_sha256: accept.secret_sha256.to_vec(),
-    }
-}
-
-pub(super) fn get_accept(accept: &wire::AcceptInvitation) -> Result<AcceptInvitation> {
-    Ok(AcceptInvitation {
-        name: parse("grant", &accept.name)?,
-        id: parse("grant id", &accept.id)?,
-        secret_sha256: hash(&accept.secret_sha256)?,
-    })
-}
-
-pub(super) fn put_note(note: &AuditNote) -> wire::AuditNote {
-    let AuditNote { caller, action, fleets, subjects, subject_count, fields } = note.clone();
-    let fleets = fleets.iter().map(ToString::to_string).collect();
-    wire::AuditNote { caller, action, fleets, subjects, subject_count, fields }
-}
-
-pub(super) fn get_note(note: wire::AuditNote) -> Result<AuditNote> {
-    let wire::AuditNote { caller, action, fleets, subjects, subject_count, fields } = note;
-    Ok(AuditNote { caller, action, fleets: get_fleets(&fleets)?, subjects, subject_count, fields })
-}
-
-pub(super) fn put_entry(entry: &AuditEntry) -> wire::AuditRecord {
-    wire::AuditRecord { serial: entry.serial, at_ms: entry.at.0, note: Some(put_note(&entry.note)) }
-}
-
-pub(super) fn get_entry(entry: wire::AuditRecord) -> Result<AuditEntry> {
-    let note = get_note(need("note", entry.note)?)?;
-    Ok(AuditEntry { serial: entry.serial, at: Timestamp(entry.at_ms), note })
 }

@@ -1,235 +1,207 @@
-//! Conversions of events to and from their stored form.
+//! Stored forms of events, and of the commands that only record an event.
 
 use fleet_core::{
-    Event, EventKind,
     commands::{RecordNews, RecordOutage},
-    model::{AgentOrder, NodeNews},
+    model::{AgentOrder, Event, EventKind, NodeNews},
 };
-use fleet_types::{AgentId, Epoch, Generation, NodeId, Revision, Timestamp};
+use fleet_types::{AgentId, Epoch, Generation, NodeId};
 
-use super::{records::*, *};
-use crate::storage as wire;
+use super::{
+    Malformed, Result,
+    agents::{get_id, put_id},
+    cluster::{get_block, get_role, put_block, put_role},
+    pair::{Stored, get},
+};
+use crate::storage::{self as wire, event_record::What};
 
-pub(super) fn put_outage(outage: &RecordOutage) -> wire::RecordOutage {
-    let RecordOutage { ended, length_ms, lease_ms } = *outage;
-    wire::RecordOutage { ended_ms: ended.0, length_ms, lease_ms }
+pair!(RecordOutage => wire::RecordOutage { ended => ended_ms, length_ms, lease_ms });
+pair!(RecordNews => wire::RecordNews { node, news });
+required!(NodeNews => wire::NodeNews, "news");
+
+impl Stored<wire::NodeNews> for NodeNews {
+    fn put(&self) -> wire::NodeNews {
+        use wire::node_news::What as Wire;
+        let what: Wire = match *self {
+            Self::Elected { term } => Wire::Elected(term),
+            Self::DaemonStarted => Wire::DaemonStarted(true),
+            Self::Rebooted => Wire::Rebooted(true),
+            Self::ClockStepped { by_ms } => Wire::ClockStepped(by_ms),
+        };
+        wire::NodeNews { what: Some(what) }
+    }
+
+    fn get(stored: wire::NodeNews) -> Result<Self> {
+        use wire::node_news::What as Wire;
+        Ok(match stored.what.ok_or(Malformed::Field("news"))? {
+            Wire::Elected(term) => Self::Elected { term },
+            Wire::DaemonStarted(_) => Self::DaemonStarted,
+            Wire::Rebooted(_) => Self::Rebooted,
+            Wire::ClockStepped(by_ms) => Self::ClockStepped { by_ms },
+        })
+    }
 }
 
-pub(super) fn get_outage(outage: wire::RecordOutage) -> RecordOutage {
-    let wire::RecordOutage { ended_ms, length_ms, lease_ms } = outage;
-    RecordOutage { ended: Timestamp(ended_ms), length_ms, lease_ms }
+pair!(Event => wire::EventRecord {
+    serial,
+    at => at_ms,
+    revision,
+    node,
+    what,
+    (agent) => (fleet, agent) by (put_agent, get_agent),
+});
+required!(EventKind => What, "event");
+
+fn put_agent(agent: &Option<AgentId>) -> (String, String) {
+    agent.as_ref().map(put_id).unwrap_or_default()
 }
 
-fn put_news(news: NodeNews) -> wire::NodeNews {
-    use wire::node_news::What as Wire;
-    let what = match news {
-        NodeNews::Elected { term } => Wire::Elected(term),
-        NodeNews::DaemonStarted => Wire::DaemonStarted(true),
-        NodeNews::Rebooted => Wire::Rebooted(true),
-        NodeNews::ClockStepped { by_ms } => Wire::ClockStepped(by_ms),
-    };
-    wire::NodeNews { what: Some(what) }
+fn get_agent(fleet: String, agent: String) -> Result<Option<AgentId>> {
+    (!agent.is_empty()).then(|| get_id(fleet, agent)).transpose()
 }
 
-fn get_news(news: wire::NodeNews) -> Result<NodeNews> {
-    use wire::node_news::What as Wire;
-    Ok(match need("news", news.what)? {
-        Wire::Elected(term) => NodeNews::Elected { term },
-        Wire::DaemonStarted(_) => NodeNews::DaemonStarted,
-        Wire::Rebooted(_) => NodeNews::Rebooted,
-        Wire::ClockStepped(by_ms) => NodeNews::ClockStepped { by_ms },
-    })
-}
-
-pub(super) fn put_record_news(record: &RecordNews) -> wire::RecordNews {
-    wire::RecordNews { node: record.node.0, news: Some(put_news(record.news)) }
-}
-
-pub(super) fn get_record_news(record: wire::RecordNews) -> Result<RecordNews> {
-    Ok(RecordNews { node: NodeId(record.node), news: get_news(need("news", record.news)?)? })
-}
-
-#[expect(clippy::too_many_lines, reason = "one arm for each kind of event")]
-fn put_kind(kind: &EventKind) -> wire::event_record::What {
-    use wire::event_record::What as Wire;
-    match kind {
-        EventKind::AgentPlaced { generation, evidence } => Wire::AgentPlaced(wire::AgentPlaced {
-            generation: generation.0,
-            evidence: Some(put_evidence(evidence)),
-        }),
-        EventKind::AgentPending { reason } => Wire::AgentPending(put_pending(*reason)),
-        EventKind::AgentEvicted { cause } => Wire::AgentEvicted(put_cause(*cause)),
-        EventKind::AgentKept => Wire::AgentKept(true),
-        EventKind::AgentOrdered(AgentOrder::Start) => Wire::StartOrdered(true),
-        EventKind::AgentOrdered(AgentOrder::Stop) => Wire::StopOrdered(true),
-        EventKind::AgentOrdered(AgentOrder::Restart) => Wire::RestartOrdered(true),
-        EventKind::AgentDeleted => Wire::AgentDeleted(true),
-        EventKind::HomeLeftBehind => Wire::HomeLeftBehind(true),
-        EventKind::HomeCopyUsed { copy, former, behind_ms, is_whole } => {
-            Wire::HomeCopyUsed(wire::HomeCopyUsed {
-                copy_node: copy.0,
-                former_node: former.0,
-                behind_ms: *behind_ms,
-                is_whole: *is_whole,
-            })
-        }
-        EventKind::HomeAccepted => Wire::HomeAccepted(true),
-        EventKind::HomeLost => Wire::HomeLost(true),
-        EventKind::NewerStateFound => Wire::NewerStateFound(true),
-        EventKind::AgentChanged { cost } => Wire::AgentChanged(put_cost(*cost)),
-        EventKind::ChangeStopped { why } => Wire::ChangeStopped(why.clone()),
-        EventKind::ChangeHeld { number, why } => {
-            Wire::ChangeHeld(wire::ChangeHeld { number: *number, why: why.clone() })
-        }
-        EventKind::NodeAdmitted { role } => Wire::NodeAdmitted(put_role(*role)),
-        EventKind::NodeRegistered { epoch } => Wire::NodeRegistered(epoch.0),
-        EventKind::NodeNews(news) => Wire::NodeNews(put_news(*news)),
-        EventKind::NodeFenced { evidence, agents } => Wire::NodeFenced(wire::NodeFenced {
-            evidence: Some(put_evidence(evidence)),
-            agents: *agents,
-        }),
-        EventKind::NodeScheduling { schedulable } => {
-            Wire::NodeScheduling(put_schedulable(*schedulable))
-        }
-        EventKind::FleetPurged { fleet } => Wire::FleetPurged(fleet.to_string()),
-        EventKind::SettingsMigrated { settings } => {
-            Wire::SettingsMigrated(wire::SettingsMigrated { settings: settings.clone() })
-        }
-        EventKind::NodeRemoved { name } => Wire::NodeGone(name.clone()),
-        EventKind::RoleChanged { role, cause } => Wire::RoleChanged(wire::RoleChanged {
-            role: put_role(*role),
-            cause: put_role_cause(*cause),
-            automatic: *cause != fleet_core::RoleCause::Operator,
-        }),
-        EventKind::NodeHeld { lease_ms } => Wire::NodeHeld(*lease_ms),
-        EventKind::Outage { length_ms, agents } => {
-            Wire::Outage(wire::Outage { length_ms: *length_ms, agents: *agents })
-        }
-        EventKind::AgentEnded { outage_ms } => Wire::AgentEnded(*outage_ms),
-        EventKind::AgentKilled { why } => Wire::AgentKilled(why.clone()),
-        EventKind::HoldEnded => Wire::HoldEnded(true),
-        EventKind::ConditionBegan(it) => Wire::ConditionBegan(health::put_condition(it)),
-        EventKind::ConditionEnded { kind } => Wire::ConditionEnded(put_condition_kind(*kind)),
-        EventKind::Probation { length_ms } => Wire::Probation(*length_ms),
-        EventKind::AgentRunsTwice { generation, start, former, line } => {
-            let (node, former) = former.map_or((0, 0), |(node, of)| (node.0, of.0));
-            Wire::AgentRunsTwice(wire::AgentRunsTwice {
+impl Stored<What> for EventKind {
+    #[expect(clippy::too_many_lines, reason = "one arm for each kind of event")]
+    fn put(&self) -> What {
+        match self {
+            Self::AgentPlaced { generation, evidence } => What::AgentPlaced(wire::AgentPlaced {
                 generation: generation.0,
-                start: *start,
-                former_node: node,
-                former_generation: former,
-                line: line.clone(),
-            })
+                evidence: evidence.put(),
+            }),
+            Self::AgentPending { reason } => What::AgentPending(reason.put()),
+            Self::AgentEvicted { cause } => What::AgentEvicted(cause.put()),
+            Self::AgentKept => What::AgentKept(true),
+            Self::AgentOrdered(AgentOrder::Start) => What::StartOrdered(true),
+            Self::AgentOrdered(AgentOrder::Stop) => What::StopOrdered(true),
+            Self::AgentOrdered(AgentOrder::Restart) => What::RestartOrdered(true),
+            Self::AgentDeleted => What::AgentDeleted(true),
+            Self::HomeLeftBehind => What::HomeLeftBehind(true),
+            Self::HomeCopyUsed { copy, former, behind_ms, is_whole } => {
+                What::HomeCopyUsed(wire::HomeCopyUsed {
+                    copy_node: copy.0,
+                    former_node: former.0,
+                    behind_ms: *behind_ms,
+                    is_whole: *is_whole,
+                })
+            }
+            Self::HomeAccepted => What::HomeAccepted(true),
+            Self::HomeLost => What::HomeLost(true),
+            Self::NewerStateFound => What::NewerStateFound(true),
+            Self::AgentChanged { cost } => What::AgentChanged(cost.put()),
+            Self::ChangeStopped { why } => What::ChangeStopped(why.clone()),
+            Self::ChangeHeld { number, why } => {
+                What::ChangeHeld(wire::ChangeHeld { number: *number, why: why.clone() })
+            }
+            Self::NodeAdmitted { role } => What::NodeAdmitted(role.put()),
+            Self::NodeRegistered { epoch } => What::NodeRegistered(epoch.0),
+            Self::NodeNews(news) => What::NodeNews(news.put()),
+            Self::NodeFenced { evidence, agents } => {
+                What::NodeFenced(wire::NodeFenced { evidence: evidence.put(), agents: *agents })
+            }
+            Self::NodeScheduling { schedulable } => What::NodeScheduling(schedulable.put()),
+            Self::FleetPurged { fleet } => What::FleetPurged(fleet.put()),
+            Self::SettingsMigrated { settings } => {
+                What::SettingsMigrated(wire::SettingsMigrated { settings: settings.clone() })
+            }
+            Self::NodeRemoved { name } => What::NodeGone(name.clone()),
+            Self::RoleChanged { role, cause } => {
+                let (role, cause, automatic) = put_role(role, cause);
+                What::RoleChanged(wire::RoleChanged { role, cause, automatic })
+            }
+            Self::NodeHeld { lease_ms } => What::NodeHeld(*lease_ms),
+            Self::Outage { length_ms, agents } => {
+                What::Outage(wire::Outage { length_ms: *length_ms, agents: *agents })
+            }
+            Self::AgentEnded { outage_ms } => What::AgentEnded(*outage_ms),
+            Self::AgentKilled { why } => What::AgentKilled(why.clone()),
+            Self::HoldEnded => What::HoldEnded(true),
+            Self::ConditionBegan(condition) => What::ConditionBegan(condition.put()),
+            Self::ConditionEnded { kind } => What::ConditionEnded(kind.put()),
+            Self::Probation { length_ms } => What::Probation(*length_ms),
+            Self::AgentRunsTwice { generation, start, former, line } => {
+                What::AgentRunsTwice(wire::AgentRunsTwice {
+                    generation: generation.0,
+                    start: *start,
+                    former_node: former.map_or(0, |(node, _)| node.0),
+                    former_generation: former.map_or(0, |(_, generation)| generation.0),
+                    line: line.clone(),
+                })
+            }
+            Self::AgentRestarted { start, why } => {
+                What::AgentRestarted(wire::AgentRestarted { start: *start, why: why.clone() })
+            }
+            Self::AgentParked { start, why } => {
+                What::AgentParked(wire::AgentParked { start: *start, why: why.clone() })
+            }
+            Self::PortsQuarantined { block, by } => {
+                let ((port_base, port_size), by) = (put_block(block), by.clone());
+                What::PortsQuarantined(wire::PortsQuarantined { port_base, port_size, by })
+            }
+            Self::PortsReleased { block } => What::PortsReleased(block.put()),
         }
-        EventKind::AgentRestarted { start, why } => {
-            Wire::AgentRestarted(wire::AgentRestarted { start: *start, why: why.clone() })
-        }
-        EventKind::AgentParked { start, why } => {
-            Wire::AgentParked(wire::AgentParked { start: *start, why: why.clone() })
-        }
-        EventKind::PortsQuarantined { block, by } => {
-            Wire::PortsQuarantined(wire::PortsQuarantined {
-                port_base: block.base.into(),
-                port_size: block.size.into(),
-                by: by.clone(),
-            })
-        }
-        EventKind::PortsReleased { block } => Wire::PortsReleased(wire::PortBlock {
-            base: block.base.into(),
-            size: block.size.into(),
-        }),
     }
-}
 
-pub(super) fn put_event(e: &Event) -> wire::EventRecord {
-    let agent = e.agent.as_ref();
-    wire::EventRecord {
-        serial: e.serial,
-        at_ms: e.at.0,
-        revision: e.revision.0,
-        node: e.node.map_or(0, |node| node.0),
-        fleet: agent.map(|id| id.fleet.to_string()).unwrap_or_default(),
-        agent: agent.map(|id| id.agent.to_string()).unwrap_or_default(),
-        what: Some(put_kind(&e.what)),
+    fn get(stored: What) -> Result<Self> {
+        Ok(match stored {
+            What::AgentPlaced(it) => Self::AgentPlaced {
+                generation: Generation(it.generation),
+                evidence: get(it.evidence)?,
+            },
+            What::AgentPending(reason) => Self::AgentPending { reason: get(reason)? },
+            What::AgentEvicted(cause) => Self::AgentEvicted { cause: get(cause)? },
+            What::AgentKept(_) => Self::AgentKept,
+            What::StartOrdered(_) => Self::AgentOrdered(AgentOrder::Start),
+            What::StopOrdered(_) => Self::AgentOrdered(AgentOrder::Stop),
+            What::RestartOrdered(_) => Self::AgentOrdered(AgentOrder::Restart),
+            What::AgentDeleted(_) => Self::AgentDeleted,
+            What::HomeLeftBehind(_) => Self::HomeLeftBehind,
+            What::HomeCopyUsed(it) => Self::HomeCopyUsed {
+                copy: NodeId(it.copy_node),
+                former: NodeId(it.former_node),
+                behind_ms: it.behind_ms,
+                is_whole: it.is_whole,
+            },
+            What::HomeAccepted(_) => Self::HomeAccepted,
+            What::HomeLost(_) => Self::HomeLost,
+            What::NewerStateFound(_) => Self::NewerStateFound,
+            What::AgentChanged(cost) => Self::AgentChanged { cost: get(cost)? },
+            What::ChangeStopped(why) => Self::ChangeStopped { why },
+            What::ChangeHeld(it) => Self::ChangeHeld { number: it.number, why: it.why },
+            What::NodeAdmitted(role) => Self::NodeAdmitted { role: get(role)? },
+            What::NodeRegistered(epoch) => Self::NodeRegistered { epoch: Epoch(epoch) },
+            What::NodeNews(news) => Self::NodeNews(get(news)?),
+            What::NodeFenced(it) => {
+                Self::NodeFenced { evidence: get(it.evidence)?, agents: it.agents }
+            }
+            What::NodeScheduling(code) => Self::NodeScheduling { schedulable: get(code)? },
+            What::FleetPurged(fleet) => Self::FleetPurged { fleet: get(fleet)? },
+            What::SettingsMigrated(it) => Self::SettingsMigrated { settings: it.settings },
+            What::NodeRemoved(_) => Self::NodeRemoved { name: String::new() },
+            What::NodeGone(name) => Self::NodeRemoved { name },
+            What::RoleChanged(it) => {
+                let (role, cause) = get_role(it.role, it.cause, it.automatic)?;
+                Self::RoleChanged { role, cause }
+            }
+            What::NodeHeld(lease_ms) => Self::NodeHeld { lease_ms },
+            What::Outage(it) => Self::Outage { length_ms: it.length_ms, agents: it.agents },
+            What::AgentKilled(why) => Self::AgentKilled { why },
+            What::AgentEnded(outage_ms) => Self::AgentEnded { outage_ms },
+            What::HoldEnded(_) => Self::HoldEnded,
+            What::ConditionBegan(condition) => Self::ConditionBegan(get(condition)?),
+            What::ConditionEnded(kind) => Self::ConditionEnded { kind: get(kind)? },
+            What::Probation(length_ms) => Self::Probation { length_ms },
+            What::AgentRunsTwice(it) => Self::AgentRunsTwice {
+                generation: Generation(it.generation),
+                start: it.start,
+                former: (it.former_node != 0)
+                    .then_some((NodeId(it.former_node), Generation(it.former_generation))),
+                line: it.line,
+            },
+            What::AgentRestarted(it) => Self::AgentRestarted { start: it.start, why: it.why },
+            What::AgentParked(it) => Self::AgentParked { start: it.start, why: it.why },
+            What::PortsQuarantined(it) => {
+                Self::PortsQuarantined { block: get_block(it.port_base, it.port_size)?, by: it.by }
+            }
+            What::PortsReleased(block) => Self::PortsReleased { block: get(block)? },
+        })
     }
-}
-
-fn get_kind(what: wire::event_record::What) -> Result<EventKind> {
-    use wire::event_record::What as Wire;
-    Ok(match what {
-        Wire::AgentPlaced(w) => EventKind::AgentPlaced {
-            generation: Generation(w.generation),
-            evidence: get_evidence(w.evidence)?,
-        },
-        Wire::AgentPending(reason) => EventKind::AgentPending { reason: get_pending(reason)? },
-        Wire::AgentEvicted(cause) => EventKind::AgentEvicted { cause: get_cause(cause)? },
-        Wire::AgentKept(_) => EventKind::AgentKept,
-        Wire::StartOrdered(_) => EventKind::AgentOrdered(AgentOrder::Start),
-        Wire::StopOrdered(_) => EventKind::AgentOrdered(AgentOrder::Stop),
-        Wire::RestartOrdered(_) => EventKind::AgentOrdered(AgentOrder::Restart),
-        Wire::AgentDeleted(_) => EventKind::AgentDeleted,
-        Wire::HomeLeftBehind(_) => EventKind::HomeLeftBehind,
-        Wire::HomeCopyUsed(w) => EventKind::HomeCopyUsed {
-            copy: NodeId(w.copy_node),
-            former: NodeId(w.former_node),
-            behind_ms: w.behind_ms,
-            is_whole: w.is_whole,
-        },
-        Wire::HomeAccepted(_) => EventKind::HomeAccepted,
-        Wire::HomeLost(_) => EventKind::HomeLost,
-        Wire::NewerStateFound(_) => EventKind::NewerStateFound,
-        Wire::AgentChanged(cost) => EventKind::AgentChanged { cost: get_cost(cost)? },
-        Wire::ChangeStopped(why) => EventKind::ChangeStopped { why },
-        Wire::ChangeHeld(w) => EventKind::ChangeHeld { number: w.number, why: w.why },
-        Wire::NodeAdmitted(role) => EventKind::NodeAdmitted { role: get_role(role)? },
-        Wire::NodeRegistered(epoch) => EventKind::NodeRegistered { epoch: Epoch(epoch) },
-        Wire::NodeNews(news) => EventKind::NodeNews(get_news(news)?),
-        Wire::NodeFenced(w) => {
-            EventKind::NodeFenced { evidence: get_evidence(w.evidence)?, agents: w.agents }
-        }
-        Wire::NodeScheduling(s) => EventKind::NodeScheduling { schedulable: get_schedulable(s)? },
-        Wire::FleetPurged(fleet) => EventKind::FleetPurged { fleet: parse("fleet", &fleet)? },
-        Wire::SettingsMigrated(it) => EventKind::SettingsMigrated { settings: it.settings },
-        Wire::NodeRemoved(_) => EventKind::NodeRemoved { name: String::new() },
-        Wire::NodeGone(name) => EventKind::NodeRemoved { name },
-        Wire::RoleChanged(w) => {
-            let role = get_role(w.role)?;
-            EventKind::RoleChanged { role, cause: role_cause(w.cause, role, w.automatic)? }
-        }
-        Wire::NodeHeld(lease_ms) => EventKind::NodeHeld { lease_ms },
-        Wire::Outage(w) => EventKind::Outage { length_ms: w.length_ms, agents: w.agents },
-        Wire::AgentKilled(why) => EventKind::AgentKilled { why },
-        Wire::AgentEnded(outage_ms) => EventKind::AgentEnded { outage_ms },
-        Wire::HoldEnded(_) => EventKind::HoldEnded,
-        Wire::ConditionBegan(w) => EventKind::ConditionBegan(health::get_condition(w)?),
-        Wire::ConditionEnded(kind) => EventKind::ConditionEnded { kind: get_condition_kind(kind)? },
-        Wire::Probation(length_ms) => EventKind::Probation { length_ms },
-        Wire::AgentRunsTwice(w) => EventKind::AgentRunsTwice {
-            generation: Generation(w.generation),
-            start: w.start,
-            former: some_node(w.former_node).map(|node| (node, Generation(w.former_generation))),
-            line: w.line,
-        },
-        Wire::AgentRestarted(w) => EventKind::AgentRestarted { start: w.start, why: w.why },
-        Wire::AgentParked(w) => EventKind::AgentParked { start: w.start, why: w.why },
-        Wire::PortsQuarantined(w) => {
-            EventKind::PortsQuarantined { block: block(w.port_base, w.port_size)?, by: w.by }
-        }
-        Wire::PortsReleased(w) => EventKind::PortsReleased { block: block(w.base, w.size)? },
-    })
-}
-
-pub(super) fn get_event(e: wire::EventRecord) -> Result<Event> {
-    let what: EventKind = get_kind(need("event", e.what)?)?;
-    let agent = (!e.agent.is_empty()).then(|| -> Result<AgentId> {
-        Ok(AgentId { fleet: parse("fleet", &e.fleet)?, agent: parse("agent", &e.agent)? })
-    });
-    Ok(Event {
-        serial: e.serial,
-        at: Timestamp(e.at_ms),
-        revision: Revision(e.revision),
-        node: some_node(e.node),
-        agent: agent.transpose()?,
-        what,
-    })
 }

@@ -1,111 +1,256 @@
-//! Conversions of the numbered changes of fleets to and from their stored form.
+//! Stored forms of the changes of fleets, of bundles and secrets, and of their commands.
 
-use fleet_core::model::{Edits, Rollout, Rollouts, Settings};
-use fleet_types::{Revision, Timestamp};
+use std::sync::Arc;
+
+use fleet_core::{
+    commands::{
+        ChangeFleet, ChangeStep, ChangedAgent, ClaimFleets, DeleteSecret, RollAgents, RolledAgent,
+        SetSecret, SteerChange, StoreBundles, WantedClaim,
+    },
+    model::{
+        Bundle, BundleFile, Change, Claim, ClaimedPart, Edits, FleetDefinition, Models, Rollout,
+        Rollouts, Secret, SecretValue, Settings, Shared, Wants,
+    },
+};
+use fleet_types::{FleetName, Labels, Revision, SecretName};
 
 use super::{
-    records::{get_definition, put_definition, put_spec, some_spec},
-    *,
+    Malformed, Result,
+    pair::{Stored, get},
 };
-use crate::storage as wire;
+use crate::{convert::compressed_files::unpack_alone, storage as wire, v1};
 
-fn put_settings(settings: &Settings) -> wire::SharedSettings {
-    let Settings { config, secrets, secret_values, restart } = settings;
-    wire::SharedSettings {
-        config: config.clone(),
+pair!(FleetDefinition => wire::FleetDefinition {
+    config_revision,
+    labels,
+    wants,
+    ports as "block size",
+    priority,
+    secrets,
+    shared,
+    models,
+});
+required!(FleetDefinition => wire::FleetDefinition, "definition");
+
+pair!(Change => wire::ChangeRecord {
+    since,
+    begun => begun_ms,
+    at_once as "agents at once",
+    state,
+    why,
+    before,
+});
+
+pair!(Rollouts => wire::Rollouts { list, owners, undo, settings });
+pair!(Settings => wire::SharedSettings { config, secrets, secret_values, restart });
+pair!(Edits => wire::Edits { owners, undo, on_trial, tried, owner_digests });
+pair!(Rollout => wire::Rollout {
+    number,
+    since,
+    begun => begun_ms,
+    ended => ended_ms,
+    at_once as "agents at once",
+    trial_ms,
+    state,
+    why,
+    has_failed,
+    is_secret,
+    undoes,
+    parts,
+    form_of,
+    agents,
+    agent_count,
+});
+
+pair!(ChangeFleet => wire::ChangeFleet {
+    fleet,
+    config,
+    agents,
+    at_once as "agents at once",
+    agents_only,
+    trial_ms,
+    restart,
+    (known) => (known) by (put_plus_one, get_minus_one),
+    (labels, wants, ports, priority, secrets, shared, models) => (definition)
+        by (put_definition, get_definition),
+});
+
+pair!(ChangedAgent => wire::ChangedAgent {
+    name,
+    spec,
+    (stated) => (stated) by (put_plus_one, get_minus_one),
+});
+
+/// Adds 1 to a revision, so that revision 0 differs from none.
+fn put_plus_one(revision: &Option<Revision>) -> u64 {
+    revision.map_or(0, |it| it.0 + 1)
+}
+
+fn get_minus_one(stored: u64) -> Result<Option<Revision>> {
+    Ok(stored.checked_sub(1).map(Revision))
+}
+
+fn put_definition(
+    labels: &Labels,
+    wants: &Wants,
+    ports: &u16,
+    priority: &i32,
+    secrets: &[SecretName],
+    shared: &Shared,
+    models: &Models,
+) -> Option<wire::FleetDefinition> {
+    Some(wire::FleetDefinition {
+        config_revision: 0,
+        labels: labels.put(),
+        wants: wants.put(),
+        ports: ports.put(),
+        priority: *priority,
         secrets: secrets.iter().map(ToString::to_string).collect(),
-        secret_values: secret_values.iter().map(|(name, it)| (name.to_string(), *it)).collect(),
-        restart: *restart,
-    }
-}
-
-fn get_settings(settings: wire::SharedSettings) -> Result<Settings> {
-    let value = |(name, version): (String, u64)| Ok((parse("secret", &name)?, version));
-    Ok(Settings {
-        config: settings.config,
-        secrets: secret_names(&settings.secrets)?,
-        secret_values: settings.secret_values.into_iter().map(value).collect::<Result<_>>()?,
-        restart: settings.restart,
+        shared: shared.put(),
+        models: models.put(),
     })
 }
 
-fn put_rollout(change: &Rollout) -> wire::Rollout {
-    wire::Rollout {
-        number: change.number,
-        since: change.since.0,
-        begun_ms: change.begun.0,
-        ended_ms: change.ended.0,
-        at_once: change.at_once.into(),
-        trial_ms: change.trial_ms,
-        state: put_change_state(change.state),
-        why: change.why.clone(),
-        has_failed: change.has_failed,
-        is_secret: change.is_secret,
-        undoes: change.undoes,
-        parts: change.parts.clone(),
-        form_of: change.form_of.as_ref().map(ToString::to_string).unwrap_or_default(),
-        agents: change.agents.iter().map(ToString::to_string).collect(),
-        agent_count: change.agent_count,
+type DefinitionParts = (Labels, Wants, u16, i32, Vec<SecretName>, Shared, Models);
+
+fn get_definition(stored: Option<wire::FleetDefinition>) -> Result<DefinitionParts> {
+    let it: FleetDefinition = get(stored)?;
+    Ok((it.labels, it.wants, it.ports, it.priority, it.secrets, it.shared, it.models))
+}
+
+pair!(RollAgents => wire::RollAgents { agents });
+pair!(RolledAgent => wire::RolledAgent { agent, change, skips_trial, stated, cost, to });
+
+pair!(SteerChange => wire::SteerChange {
+    fleet,
+    since,
+    number,
+    has_failed,
+    (step) => (step, why, put_back, goes_on) by (put_step, get_step),
+});
+
+fn put_step(step: &ChangeStep) -> (u32, String, Option<wire::AgentRef>, bool) {
+    match step {
+        ChangeStep::Stop { why, put_back, goes_on } => (1, why.clone(), put_back.put(), *goes_on),
+        ChangeStep::Resume => (2, String::new(), None, false),
+        ChangeStep::End => (3, String::new(), None, false),
+        ChangeStep::Undo => (4, String::new(), None, false),
     }
 }
 
-fn get_rollout(change: wire::Rollout) -> Result<Rollout> {
-    Ok(Rollout {
-        number: change.number,
-        since: Revision(change.since),
-        begun: Timestamp(change.begun_ms),
-        ended: Timestamp(change.ended_ms),
-        at_once: port("agents at once", change.at_once)?,
-        trial_ms: change.trial_ms,
-        state: get_change_state(change.state)?,
-        why: change.why,
-        has_failed: change.has_failed,
-        is_secret: change.is_secret,
-        undoes: change.undoes,
-        parts: change.parts,
-        form_of: (!change.form_of.is_empty())
-            .then(|| parse("agent", &change.form_of))
-            .transpose()?,
-        agents: change.agents.iter().map(|name| parse("agent", name)).collect::<Result<_>>()?,
-        agent_count: change.agent_count,
-    })
-}
-
-pub(super) fn put_rollouts(rollouts: &Rollouts) -> wire::Rollouts {
-    wire::Rollouts {
-        list: rollouts.list.iter().map(put_rollout).collect(),
-        owners: rollouts.owners.clone(),
-        undo: Some(put_definition(&rollouts.undo)),
-        settings: rollouts.settings.iter().map(|(key, it)| (key.0, put_settings(it))).collect(),
+fn get_step(
+    step: u32,
+    why: String,
+    put_back: Option<wire::AgentRef>,
+    goes_on: bool,
+) -> Result<ChangeStep> {
+    match step {
+        1 => Ok(ChangeStep::Stop { why, put_back: get(put_back)?, goes_on }),
+        2 => Ok(ChangeStep::Resume),
+        3 => Ok(ChangeStep::End),
+        4 => Ok(ChangeStep::Undo),
+        _ => Err(Malformed::Field("step of a change")),
     }
 }
 
-pub(super) fn get_rollouts(rollouts: wire::Rollouts) -> Result<Box<Rollouts>> {
-    let keyed = |(key, settings)| Ok((Revision(key), get_settings(settings)?));
-    Ok(Box::new(Rollouts {
-        list: rollouts.list.into_iter().map(get_rollout).collect::<Result<_>>()?,
-        owners: rollouts.owners,
-        undo: get_definition(need("definition", rollouts.undo)?)?,
-        settings: rollouts.settings.into_iter().map(keyed).collect::<Result<_>>()?,
-    }))
-}
+pair!(Claim => wire::Claim { digest, since, written, group, parts, whole_since });
+omitted_if_default!(Claim => wire::Claim);
 
-pub(super) fn put_edits(edits: &Edits) -> wire::Edits {
-    wire::Edits {
-        owners: edits.owners.clone(),
-        undo: edits.undo.as_deref().map(put_spec),
-        on_trial: edits.on_trial.iter().cloned().collect(),
-        tried: edits.tried.0,
-        owner_digests: edits.owner_digests.clone(),
+impl Stored<wire::ClaimedPart> for (u64, ClaimedPart) {
+    fn put(&self) -> wire::ClaimedPart {
+        let (subject, ClaimedPart { value, since, stated }) = *self;
+        wire::ClaimedPart { subject, value, since: since.0, stated: stated.0 }
+    }
+
+    fn get(wire::ClaimedPart { subject, value, since, stated }: wire::ClaimedPart) -> Result<Self> {
+        Ok((subject, ClaimedPart { value, since: Revision(since), stated: Revision(stated) }))
     }
 }
 
-pub(super) fn get_edits(edits: wire::Edits) -> Result<Box<Edits>> {
-    Ok(Box::new(Edits {
-        owners: edits.owners,
-        undo: some_spec(edits.undo)?,
-        on_trial: edits.on_trial.into_iter().collect(),
-        tried: Revision(edits.tried),
-        owner_digests: edits.owner_digests,
-    }))
+pair!(ClaimFleets => wire::ClaimFleets { claims });
+pair!(WantedClaim => wire::WantedClaim { fleet, digest, compared_at, parts });
+
+/// Stores a part of a wanted claim, which has no revisions yet.
+impl Stored<wire::ClaimedPart> for (u64, u64) {
+    fn put(&self) -> wire::ClaimedPart {
+        wire::ClaimedPart { subject: self.0, value: self.1, since: 0, stated: 0 }
+    }
+
+    fn get(stored: wire::ClaimedPart) -> Result<Self> {
+        Ok((stored.subject, stored.value))
+    }
+}
+
+pair!(Shared => wire::Shared { files, environment });
+omitted_if_default!(Shared => wire::Shared);
+
+pair!(StoreBundles => wire::StoreBundles { bundles });
+pair!(BundleFile => wire::BundleFile { path, content, once, executable });
+pair!(Bundle => wire::BundleRecord {
+    fleet,
+    digest,
+    environment,
+    stored => stored_ms,
+    (files, compressed) => (files, compressed) by (put_files, get_files),
+});
+
+type Compressed = Option<Arc<[u8]>>;
+
+/// Stores the plain files only if the bundle has no compressed form.
+fn put_files(files: &[BundleFile], compressed: &Compressed) -> (Vec<wire::BundleFile>, Vec<u8>) {
+    match compressed {
+        Some(bytes) => (Vec::new(), bytes.to_vec()),
+        None => (files.iter().map(Stored::put).collect(), Vec::new()),
+    }
+}
+
+fn get_files(
+    plain: Vec<wire::BundleFile>,
+    compressed: Vec<u8>,
+) -> Result<(Arc<[BundleFile]>, Compressed)> {
+    let mut files: Vec<BundleFile> = get(plain)?;
+    let compressed: Compressed = get(compressed)?;
+    if let Some(bytes) = compressed.as_deref() {
+        let unpacked = unpack_alone(bytes).or(Err(Malformed::Field("set of files")))?;
+        for v1::File { path, content, once, executable } in unpacked {
+            files.push(BundleFile { path, content, once, executable });
+        }
+    }
+    Ok((files.into(), compressed))
+}
+
+pair!(Secret => wire::SecretRecord {
+    fleet,
+    name,
+    version,
+    salt,
+    sealed,
+    set => set_ms,
+    revision,
+    earlier,
+});
+pair!(SecretValue => wire::SecretValue { version, salt, sealed, revision });
+
+pair!(DeleteSecret => wire::SecretRef { fleet, name });
+pair!(SetSecret => wire::SetSecret {
+    version,
+    salt,
+    sealed,
+    is_stored,
+    trial_ms,
+    (fleet, name) => (secret) by (put_secret_ref, get_secret_ref),
+    (at_once) => (at_once) by (Stored::put, get_at_most_u16),
+});
+
+fn put_secret_ref(fleet: &FleetName, name: &SecretName) -> Option<wire::SecretRef> {
+    Some(wire::SecretRef { fleet: fleet.put(), name: name.put() })
+}
+
+fn get_secret_ref(stored: Option<wire::SecretRef>) -> Result<(FleetName, SecretName)> {
+    let wire::SecretRef { fleet, name } = stored.ok_or(Malformed::Field("secret"))?;
+    Ok((get(fleet)?, get(name)?))
+}
+
+fn get_at_most_u16(stored: u32) -> Result<u16> {
+    Ok(u16::try_from(stored).unwrap_or(u16::MAX))
 }
