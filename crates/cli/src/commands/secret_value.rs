@@ -92,15 +92,11 @@ fn ask(secret: &str) -> Result<Vec<u8>> {
 
 /// Returns the text in some bytes. Only a byte order mark makes them count as UTF-16.
 fn decode(bytes: Vec<u8>, is_exact: bool) -> Option<String> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, []) = rest.as_chunks() else { return None };
-        let text = String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>()).ok();
-        // Random bytes may begin with the mark, too, but would not be ASCII.
-        text.filter(|text| text.is_ascii())
-    };
+    // Random bytes may begin with the mark, too, but would not be ASCII.
+    let if_ascii = |text: Option<String>| text.filter(|text| text.is_ascii());
     let text = match &bytes[..] {
-        [0xFF, 0xFE, rest @ ..] if !is_exact => utf16(rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] if !is_exact => utf16(rest, u16::from_be_bytes),
+        [0xFF, 0xFE, rest @ ..] if !is_exact => if_ascii(String::from_utf16le(rest).ok()),
+        [0xFE, 0xFF, rest @ ..] if !is_exact => if_ascii(String::from_utf16be(rest).ok()),
         [0xEF, 0xBB, 0xBF, rest @ ..] if !is_exact => String::from_utf8(rest.to_vec()).ok(),
         _ => String::from_utf8(bytes).ok(),
     };
