@@ -6,6 +6,7 @@ use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 /// Number of bytes that tell an encoding.
 const SAMPLE_BYTES: usize = 64 << 10;
 /// Fewer letters beyond ASCII tell no encoding, and that of western Windows is the most common.
+/// The detector would read a short list of prices in `£` as one in `Ł`.
 const LETTERS_MIN: usize = 8;
 
 fn encoding_of(bytes: &[u8]) -> &'static Encoding {

@@ -1,4 +1,7 @@
 //! Reads YAML, with anchors, merge keys (`<<`) and several documents in one file.
+//!
+//! `saphyr-parser` reads the syntax, and this file builds the tree. A deserializer such as
+//! `serde-saphyr` would turn `1.10` and `+491701234567` in an agent's configuration into numbers.
 
 use std::{
     borrow::Cow,

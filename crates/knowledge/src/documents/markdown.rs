@@ -1,4 +1,7 @@
 //! Reads the headings, tables and lines of Markdown and of plain text.
+//!
+//! A parser of CommonMark would drop the cells of a row that has more than its headings, and take
+//! all lines above a rule of dashes for one heading, as in a list of prices with a sum.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,7 @@
-//! Reads CSV. A library would let an unclosed quote swallow the rows below it.
+//! Reads CSV.
+//!
+//! The crate `csv` would let an unclosed quote swallow the rows below it, divide a quoted cell that
+//! follows a space, and skip the empty lines between two tables.
 
 use anyhow::Result;
 
