@@ -162,6 +162,26 @@ async def an_answer_ends_only_the_note_of_its_member(agent: Any) -> None:
     assert [it.args[0].sender_id for it in inbox.ask.call_args_list] == ["2"]
 
 
+async def a_hand_back_outlasts_the_erasure_of_a_quote(agent: Any) -> None:
+    inbox = await start(agent)
+    inbox.publish = AsyncMock()
+    session = await agent.sessions.state.get("matrix:group:!back")
+    for text in ("A table for two", "> <@cy:a.test> quote\n\nWhat is this?"):
+        sent = message("matrix", "@bo:a.test", text, session.key)
+        groups.mark(sent)
+        controls.note_guest(session, sent)
+        text, fields = groups.labelled(sent)
+        await controls.append(session, "user", text, fields)
+    await controls.answer_open_messages(await controls.look(controls.Sessions.get, session.key))
+    (first,) = (it.message for it in inbox.questions.values())
+    assert await groups.erase({"matrix:@cy:a.test"}) == 1
+    (again,) = (it.message for it in inbox.questions.values())
+    assert (again.sender_id, again.content) == ("@bo:a.test", desk.DESK["hand_back"])
+    assert "@cy" not in json.dumps(again.metadata)
+    assert controls.first_key_of(again) == controls.first_key_of(first), "a tool could book twice"
+    inbox.end(list(inbox.questions), "blocked")
+
+
 async def main() -> None:
     WORKSPACE.mkdir(parents=True)
     sessions = find("nanobot.session.manager:SessionManager")(WORKSPACE)
@@ -172,6 +192,7 @@ async def main() -> None:
         await an_open_message_in_a_takeover_calls_the_owner(agent)
         await an_erasure_takes_the_turns_that_quote_the_guest(agent)
         await an_answer_ends_only_the_note_of_its_member(agent)
+        await a_hand_back_outlasts_the_erasure_of_a_quote(agent)
         await a_block_keeps_the_file_that_another_member_has_sent_too(agent)
 
 
