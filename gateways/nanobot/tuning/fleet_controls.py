@@ -273,7 +273,7 @@ async def answer_open_messages(found: Session) -> None:
     is_same_turn = all(time_of(it) < began for it in records if author_of(it) != "guest")
     marks = {RESUMES: first_key} if is_same_turn else {}
     if is_group(found.key):
-        await groups().answer_each(found, fleet_desk.DESK["hand_back"], marks)
+        await groups().answer_each(found, marks)
     elif is_open and not controls().is_blocked(found.guest):
         begin_turn(found, fleet_desk.DESK["hand_back"], key, marks)
 

@@ -23,10 +23,12 @@ from fleet_admission import counts, guest_of
 from fleet_bot import BOT
 from fleet_controls import (
     QUEUE_PAUSE_S,
+    RESUMES,
     TURN,
     append,
     begin_turn,
     controls,
+    first_key_of,
     look,
     note_of,
     stop_typing,
@@ -238,18 +240,34 @@ async def close_open(key: str, is_silenced: Callable[[str], bool]) -> None:
             await append(session, "assistant", CLOSING.format(guest=guest), closing_fields(speaker))
 
 
-async def answer_each(found: Session, note: str, marks: Json) -> None:
+def answer_member(found: Session, records: list[Json], guest: str, marks: Json) -> None:
+    """Begins the turn of a hand-back, if the open `records` have a message of this member."""
+    asked: list[Json] = [speaker_of(it) for it in records if author_of(it) == "guest"]
+    own: list[Json] = [it for it in asked if it["guest"] == guest]
+    if own and not controls().is_blocked(guest):
+        quotes: list[str] = sorted({who for it in own for who in it.get("quotes", ())})
+        chat, key = as_chat_of(found, own[-1]), fingerprint(guest, time.time())
+        begin_turn(chat, fleet_desk.DESK["hand_back"], key, marks | {SPEAKER: {"quotes": quotes}})
+
+
+async def answer_each(found: Session, marks: Json) -> None:
     """Begins a turn for each member with an open message. `marks` continue the last turn."""
     records: list[Json] = await open_records(found.key)
     # Only a record that has had no turn has this key.
     interrupted: list[str] = [speaker_of(it)["guest"] for it in records if KEY not in it][-1:]
-    asked: list[Json] = [speaker_of(it) for it in records if author_of(it) == "guest"]
     await close_open(found.key, controls().is_blocked)
-    for guest, speaker in {it["guest"]: it for it in asked}.items():
-        if not controls().is_blocked(guest):
-            quotes = {who for it in asked if it["guest"] == guest for who in it.get("quotes", ())}
-            own = (marks if guest in interrupted else {}) | {SPEAKER: {"quotes": sorted(quotes)}}
-            begin_turn(as_chat_of(found, speaker), note, fingerprint(guest, time.time()), own)
+    for guest in dict.fromkeys(speaker_of(it)["guest"] for it in records if author_of(it) == "guest"):
+        answer_member(found, records, guest, marks if guest in interrupted else {})
+
+
+async def repeat_hand_backs(dropped: list[Question]) -> None:
+    """A hand-back turn goes with any quote that it answers, but its member may have asked more."""
+    for message in (it.message for it in dropped):
+        is_hand_back: bool = message.content.startswith(fleet_desk.DESK["hand_back"])
+        if is_hand_back and (records := await open_records(message.session_key)):
+            found: Session = await look(Sessions.get, message.session_key)
+            marks: Json = {RESUMES: first_key_of(message)}
+            answer_member(found, records, guest_in(message.metadata), marks)
 
 
 async def interrupt(key: str) -> None:
@@ -353,13 +371,17 @@ async def erase(guests: set[str]) -> int:
     await drop(quoting)
     groups: dict[str, dict[str, Json]] = await look(speakers_by_group)
     keys: list[str] = [key for key, speakers in groups.items() if guests & speakers.keys()]
-    for key in keys:
-        has_message: bool = any(it.session == key and it.is_published for it in asked)
-        # Another member's job would not run again.
-        if agent._active_tasks.get(key) and not has_message:
-            raise Refusal("not_now", "it is ending a turn or a reminder in a group of this guest")
-        await interrupt(key)
-        await take_out(key, guests)
+    try:
+        for key in keys:
+            has_message: bool = any(it.session == key and it.is_published for it in asked)
+            # Another member's job would not run again.
+            if agent._active_tasks.get(key) and not has_message:
+                raise Refusal("not_now", "it is ending a turn or a reminder in a group of this guest")
+            await interrupt(key)
+            await take_out(key, guests)
+    finally:
+        # A repeat of a refused erasure would no longer know these turns.
+        await repeat_hand_backs(quoting)
     inbox().outbox.drop_if(lambda it: bool(guests & persons_in(it.metadata.get(SPEAKER, {}))))
     for job in agent.cron_service.list_jobs(include_disabled=True):
         if guest_in(job.payload.origin_metadata) in guests:
