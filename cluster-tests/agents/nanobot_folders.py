@@ -60,6 +60,15 @@ assert len(list(ada.files.glob("*list.txt"))) == 2
 fill(ada.files / "result.txt", 3)
 assert ada.offer("result.txt", first).endswith("-result.txt")
 
+# Later releases must read this folder, as release 0.8.0 stores it for the session `telegram:8`.
+stored = Path.home() / ".nanobot/sandboxes/14ccf5f1d6d265c1033a9c17caa279f1-0123456789abcdef"
+for path, text in (("files/note", "mine"), ("offered/a.txt", "first"), ("named/a.txt", "first")):
+    (stored / path).parent.mkdir(parents=True)
+    (stored / path).write_text(text)
+earlier = Folder("telegram:8")
+assert earlier.prepare(set()) == "" and earlier.offer("a.txt", first) == "a.txt"
+assert {it.name: it.stat().st_size for it in earlier.files.iterdir()} == {"note": 4, "a.txt": 1}
+
 # Only the folder's own files leave, and only a few wait.
 for path in (str(Path.home() / "upload"), "../../../../upload", ".", "a\0", "missing"):
     assert "no such file" in refusal(ada, path), path

@@ -182,7 +182,24 @@ async def a_hand_back_outlasts_the_erasure_of_a_quote(agent: Any) -> None:
     inbox.end(list(inbox.questions), "blocked")
 
 
+def the_stored_forms_of_release_0_8_keep_their_meaning() -> None:
+    metadata = json.loads('{"_fleet_file_names": {"/media/F1.csv": "prices.csv"}}')
+    note = find("fleet_uploads:note_about")(SimpleNamespace(metadata=metadata), "/media/F1.csv")
+    assert '"prices.csv"' in note, note
+
+    speaker = r'{"sources": ["speaker {\"guest\": \"telegram:2\", \"name\": \"Bo\"}"]}'
+    asked, closing = json.loads(
+        f"""[{{"role": "user", "content": "Hi", "_runtime_context": {speaker}}},
+        {{"role": "assistant", "content": "[I will not answer]", "_runtime_context": {speaker},
+          "_fleet_closes": true, "_hidden_history": true}}]"""
+    )
+    assert groups.open_after([], asked, groups.speaker_of(asked)) == [asked]
+    assert groups.open_after([asked], closing, groups.speaker_of(closing)) == []
+    assert not controls.author_of(closing), "no transcript shows a closing record"
+
+
 async def main() -> None:
+    the_stored_forms_of_release_0_8_keep_their_meaning()
     WORKSPACE.mkdir(parents=True)
     sessions = find("nanobot.session.manager:SessionManager")(WORKSPACE)
     agent = MagicMock(sessions=sessions, workspace=WORKSPACE, _active_tasks={})
