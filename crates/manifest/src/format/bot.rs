@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 use anyhow::{Result, anyhow, bail, ensure};
 use fleet_proto::{
     convert::{bots::audience, files::reference, hosting::OwnerKey},
+    same_fields,
     v1::{Bot, BotChannel, BotTest, BotTools},
 };
 use fleet_text::{Content, Document, Entry, Fault, Node, Text, TextError};
@@ -145,30 +146,32 @@ struct TestEntry {
     never_calls: Vec<String>,
 }
 
-/// Converts between the two forms of a channel, which have the same fields.
-macro_rules! channel_as {
-    ($form:ident, $from:ident) => {
-        $form {
-            token: $from.token,
-            app_token: $from.app_token,
-            password: $from.password,
-            app_secret: $from.app_secret,
-            verify_token: $from.verify_token,
-            account: $from.account,
-            server: $from.server,
-            webhook: $from.webhook,
-            number: $from.number,
-            tenant: $from.tenant,
-            me: $from.me,
-            invited: $from.invited,
-            groups: $from.groups,
-            origins: $from.origins,
-            title: $from.title,
-            color: $from.color,
-            greeting: $from.greeting,
-            forget_after_s: $from.forget_after_s,
-        }
-    };
+same_fields!(ChannelEntry => BotChannel {
+    token,
+    app_token,
+    password,
+    app_secret,
+    verify_token,
+    account,
+    server,
+    webhook,
+    number,
+    tenant,
+    me,
+    invited,
+    groups,
+    origins,
+    title,
+    color,
+    greeting,
+    forget_after_s,
+});
+same_fields!(ToolsEntry => BotTools { route, tools, confirm });
+same_fields!(TestEntry => BotTest { message, contains, lacks, calls, never_calls });
+
+/// Converts each value of a map to its other form.
+fn converted<A, B: From<A>>(map: BTreeMap<String, A>) -> BTreeMap<String, B> {
+    map.into_iter().map(|(name, value)| (name, value.into())).collect()
 }
 
 /// Returns the entries at a path of keys, in which `*` stands for any key.
@@ -315,18 +318,6 @@ impl BotEntry {
             "bot.guest_messages_per_day: 0 would answer no guest: use 1 or more, or `audience: me`"
         );
         let audience = audience(self.audience.as_deref().unwrap_or("me"));
-        let channel =
-            |(name, entry): (String, ChannelEntry)| (name, channel_as!(BotChannel, entry));
-        let server = |(name, ToolsEntry { route, tools, confirm })| {
-            (name, BotTools { route, tools, confirm })
-        };
-        let test = |TestEntry { message, contains, lacks, calls, never_calls }| BotTest {
-            message,
-            contains,
-            lacks,
-            calls,
-            never_calls,
-        };
         Ok(Bot {
             persona: if let Some(TextOr::Text(text)) = persona { text } else { String::new() },
             skills: if let Some(TextOr::Text(digest)) = skills { reference(&digest) } else { None },
@@ -339,13 +330,13 @@ impl BotEntry {
             history_tokens: self.history_tokens,
             transcription: self.transcription.clone(),
             embeddings: self.embeddings.clone(),
-            tools: self.tools.clone().into_iter().map(server).collect(),
+            tools: converted(self.tools.clone()),
             knowledge: self.knowledge,
             call_person: self.call_person,
             link_guests: self.link_guests,
             notice: self.notice.clone(),
-            tests: self.tests.iter().cloned().map(test).collect(),
-            channels: channels.into_iter().map(channel).collect(),
+            tests: self.tests.iter().cloned().map(BotTest::from).collect(),
+            channels: converted(channels),
         })
     }
 }
@@ -355,18 +346,6 @@ impl From<Bot> for BotEntry {
         let persona = |text: String| match looks_like_path(&text) {
             true => TextOr::Map(Arc::new(Source { from: None, text: Some(text) })),
             false => TextOr::Text(text),
-        };
-        let channel =
-            |(name, stored): (String, BotChannel)| (name, channel_as!(ChannelEntry, stored));
-        let server = |(name, BotTools { route, tools, confirm })| {
-            (name, ToolsEntry { route, tools, confirm })
-        };
-        let test = |BotTest { message, contains, lacks, calls, never_calls }| TestEntry {
-            message,
-            contains,
-            lacks,
-            calls,
-            never_calls,
         };
         Self {
             audience: Some(bot.audience_name().into()),
@@ -381,13 +360,13 @@ impl From<Bot> for BotEntry {
             history_tokens: bot.history_tokens,
             transcription: bot.transcription,
             embeddings: bot.embeddings,
-            tools: bot.tools.into_iter().map(server).collect(),
+            tools: converted(bot.tools),
             knowledge: bot.knowledge,
             call_person: bot.call_person,
             link_guests: bot.link_guests,
             notice: bot.notice,
-            tests: bot.tests.into_iter().map(test).collect(),
-            channels: bot.channels.into_iter().map(channel).collect(),
+            tests: bot.tests.into_iter().map(TestEntry::from).collect(),
+            channels: converted(bot.channels),
         }
     }
 }

@@ -35,62 +35,34 @@ pub struct BoundsEntry {
 
 impl From<BoundsEntry> for FleetBounds {
     fn from(entry: BoundsEntry) -> Self {
-        let BoundsEntry {
-            agents,
-            memory_bytes,
-            cpu_millis,
-            disk_bytes,
-            priority,
-            network,
-            allowed_hosts,
-            waiting_tasks,
-            shares,
-            host_names,
-        } = entry;
-        let allowed_hosts = allowed_hosts.map(|hosts| HostList { hosts });
-        let network: i32 = network.as_bound();
         Self {
-            agents,
-            memory_bytes,
-            cpu_millis,
-            disk_bytes,
-            priority,
-            network,
-            allowed_hosts,
-            waiting_tasks,
-            shares,
-            host_names,
+            agents: entry.agents,
+            memory_bytes: entry.memory_bytes,
+            cpu_millis: entry.cpu_millis,
+            disk_bytes: entry.disk_bytes,
+            priority: entry.priority,
+            network: entry.network.as_bound(),
+            allowed_hosts: entry.allowed_hosts.map(|hosts| HostList { hosts }),
+            waiting_tasks: entry.waiting_tasks,
+            shares: entry.shares,
+            host_names: entry.host_names,
         }
     }
 }
 
 impl From<FleetBounds> for BoundsEntry {
     fn from(bounds: FleetBounds) -> Self {
-        let FleetBounds {
-            agents,
-            memory_bytes,
-            cpu_millis,
-            disk_bytes,
-            priority,
-            network,
-            allowed_hosts,
-            waiting_tasks,
-            shares,
-            host_names,
-        } = bounds;
-        let allowed_hosts = allowed_hosts.map(|it| it.hosts);
-        let network: NetworkEntry = NetworkEntry(network);
         Self {
-            agents,
-            memory_bytes,
-            cpu_millis,
-            disk_bytes,
-            priority,
-            network,
-            allowed_hosts,
-            waiting_tasks,
-            shares,
-            host_names,
+            agents: bounds.agents,
+            memory_bytes: bounds.memory_bytes,
+            cpu_millis: bounds.cpu_millis,
+            disk_bytes: bounds.disk_bytes,
+            priority: bounds.priority,
+            network: NetworkEntry(bounds.network),
+            allowed_hosts: bounds.allowed_hosts.map(|it| it.hosts),
+            waiting_tasks: bounds.waiting_tasks,
+            shares: bounds.shares,
+            host_names: bounds.host_names,
         }
     }
 }

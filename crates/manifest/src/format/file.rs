@@ -324,7 +324,7 @@ impl FleetEntry {
             fleet.allowed_hosts = self.allowed_hosts.clone().map(|hosts| HostList { hosts });
         }
         if let Some(limits) = &self.limits {
-            fleet.limits = default_limits(api::limits(Some(limits.into())));
+            fleet.limits = default_limits(api::limits(Some(limits.clone().into())));
         }
         if let Some(labels) = &self.labels {
             fleet.labels.clone_from(labels);
@@ -441,7 +441,7 @@ impl AgentEntry {
             idle_after_seconds: idle_after(self.idle_after).map_err(|why| anyhow!(why))?,
             ports: self.ports,
             labels: self.labels.clone(),
-            limits: Some((&self.limits).into()),
+            limits: Some(self.limits.clone().into()),
             class: class.into(),
             priority: self.priority,
             home: self.home,

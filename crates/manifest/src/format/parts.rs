@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use fleet_proto::v1::{AgentSpec, Fleet, ResourceLimits, Resources};
+use fleet_proto::{
+    same_fields,
+    v1::{AgentSpec, Fleet, ResourceLimits, Resources},
+};
 use fleet_text::amount;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -145,28 +148,11 @@ pub(super) struct Limits {
     log_bytes: u64,
 }
 
-impl From<&Limits> for ResourceLimits {
-    fn from(limits: &Limits) -> Self {
-        Self {
-            memory_bytes: limits.memory_bytes,
-            cpu_millis: limits.cpu_millis,
-            processes: limits.processes,
-            open_files: limits.open_files,
-            home_bytes: limits.home_bytes,
-            log_bytes: limits.log_bytes,
-        }
-    }
-}
-
-impl From<ResourceLimits> for Limits {
-    fn from(limits: ResourceLimits) -> Self {
-        Self {
-            memory_bytes: limits.memory_bytes,
-            cpu_millis: limits.cpu_millis,
-            processes: limits.processes,
-            open_files: limits.open_files,
-            home_bytes: limits.home_bytes,
-            log_bytes: limits.log_bytes,
-        }
-    }
-}
+same_fields!(Limits => ResourceLimits {
+    memory_bytes,
+    cpu_millis,
+    processes,
+    open_files,
+    home_bytes,
+    log_bytes,
+});

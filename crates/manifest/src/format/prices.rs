@@ -1,6 +1,6 @@
 //! Prices, and budgets in money.
 
-use fleet_proto::{convert::usage::cost_limit, v1};
+use fleet_proto::{convert::usage::cost_limit, same_fields, v1};
 use fleet_types::Money;
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 
@@ -44,15 +44,4 @@ pub struct Price {
     call: String,
 }
 
-impl From<Price> for v1::ModelPrice {
-    fn from(Price { input, cached_input, cache_write, output, call }: Price) -> Self {
-        Self { input, cached_input, cache_write, output, call }
-    }
-}
-
-impl From<v1::ModelPrice> for Price {
-    fn from(price: v1::ModelPrice) -> Self {
-        let v1::ModelPrice { input, cached_input, cache_write, output, call } = price;
-        Self { input, cached_input, cache_write, output, call }
-    }
-}
+same_fields!(Price => v1::ModelPrice { input, cached_input, cache_write, output, call });

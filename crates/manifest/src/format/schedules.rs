@@ -1,6 +1,9 @@
 //! The key `schedules` of fleets.
 
-use fleet_proto::v1::{Schedule, Tell};
+use fleet_proto::{
+    same_fields,
+    v1::{Schedule, Tell},
+};
 use fleet_text::{amount, words::duration};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -58,11 +61,7 @@ pub(crate) struct TellEntry {
     notifier: String,
 }
 
-impl From<TellEntry> for Tell {
-    fn from(TellEntry { conversation, bot, notifier }: TellEntry) -> Self {
-        Self { conversation, bot, notifier }
-    }
-}
+same_fields!(TellEntry => Tell { conversation, bot, notifier });
 
 fn stated_seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
     amount::seconds(from).map(Some)
@@ -83,11 +82,7 @@ impl From<Schedule> for ScheduleEntry {
             text: schedule.text,
             session: schedule.session,
             allow_overlap: schedule.allow_overlap,
-            tell: schedule.tell.map(|Tell { conversation, bot, notifier }| TellEntry {
-                conversation,
-                bot,
-                notifier,
-            }),
+            tell: schedule.tell.map(Into::into),
             catch_up: catch_up.filter(|seconds| *seconds != CATCH_UP_S),
             attempts: Some(schedule.attempts_max)
                 .filter(|it| schedule.attempts_stated || ![0, ATTEMPTS].contains(it)),

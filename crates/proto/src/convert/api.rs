@@ -327,14 +327,7 @@ pub fn agent_spec(spec: &core::AgentSpec) -> v1::AgentSpec {
         environment: spec.environment.iter().cloned().collect(),
         ports: spec.ports.into(),
         labels: labels(&spec.labels),
-        limits: (spec.limits != ResourceLimits::default()).then_some(v1::ResourceLimits {
-            memory_bytes: spec.limits.memory_bytes,
-            cpu_millis: spec.limits.cpu_millis,
-            processes: spec.limits.processes,
-            open_files: spec.limits.open_files,
-            home_bytes: spec.limits.home_bytes,
-            log_bytes: spec.limits.log_bytes,
-        }),
+        limits: (spec.limits != ResourceLimits::default()).then(|| spec.limits.into()),
         class: class(spec.class).into(),
         priority: spec.priority,
         node_labels: labels(&spec.wants.node_labels),
@@ -535,15 +528,7 @@ pub fn home(id: &fleet_types::AgentId) -> String {
 
 /// Converts resource limits. A limit that the caller did not set is 0.
 pub fn limits(limits: Option<v1::ResourceLimits>) -> ResourceLimits {
-    let stated = limits.unwrap_or_default();
-    ResourceLimits {
-        memory_bytes: stated.memory_bytes,
-        cpu_millis: stated.cpu_millis,
-        processes: stated.processes,
-        open_files: stated.open_files,
-        home_bytes: stated.home_bytes,
-        log_bytes: stated.log_bytes,
-    }
+    limits.unwrap_or_default().into()
 }
 
 /// Parses the size of a port block. Returns 0 if the caller set none.

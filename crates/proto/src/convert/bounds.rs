@@ -10,39 +10,33 @@ use fleet_types::ResourceLimits;
 use tonic::Status;
 
 use super::{allowed_hosts, api, models, webhooks::check_host_name};
-use crate::{error::invalid_field, v1};
+use crate::{error::invalid_field, same_fields, v1};
 
 /// Lowest bound for memory and disk, in bytes. A lower number lacks its unit.
 const BYTES_MIN: u64 = 1 << 20;
 const HOST_NAMES: &str = "fleet.bounds.host_names";
 
-impl From<v1::DefaultLimits> for v1::ResourceLimits {
-    fn from(limits: v1::DefaultLimits) -> Self {
-        let v1::DefaultLimits {
-            memory_bytes,
-            cpu_millis,
-            processes,
-            open_files,
-            home_bytes,
-            log_bytes,
-        } = limits;
-        Self { memory_bytes, cpu_millis, processes, open_files, home_bytes, log_bytes }
-    }
-}
+same_fields!(ResourceLimits => v1::ResourceLimits {
+    memory_bytes,
+    cpu_millis,
+    processes,
+    open_files,
+    home_bytes,
+    log_bytes,
+});
+
+same_fields!(v1::DefaultLimits => v1::ResourceLimits {
+    memory_bytes,
+    cpu_millis,
+    processes,
+    open_files,
+    home_bytes,
+    log_bytes,
+});
 
 /// Returns the default limits of a fleet as an API message; none if no limit is set.
 pub fn default_limits(limits: ResourceLimits) -> Option<v1::DefaultLimits> {
-    let ResourceLimits { memory_bytes, cpu_millis, processes, open_files, home_bytes, log_bytes } =
-        limits;
-    let shown: v1::DefaultLimits = v1::DefaultLimits {
-        memory_bytes,
-        cpu_millis,
-        processes,
-        open_files,
-        home_bytes,
-        log_bytes,
-    };
-    (limits != ResourceLimits::default()).then_some(shown)
+    (limits != ResourceLimits::default()).then(|| v1::ResourceLimits::from(limits).into())
 }
 
 /// Returns bounds as an API message.

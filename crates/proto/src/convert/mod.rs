@@ -22,6 +22,7 @@ mod open_ports;
 mod pending;
 pub mod placement;
 pub mod route_options;
+mod same_fields;
 pub mod setup;
 pub mod storage;
 pub mod tasks;

@@ -12,6 +12,7 @@ use tonic::{Status, codegen::http::Uri};
 use super::route_options;
 use crate::{
     error::invalid_field,
+    same_fields,
     v1::{self, agent_spec, model_route::Api},
 };
 
@@ -252,41 +253,19 @@ pub fn parse_network(field: &str, number: i32) -> Result<Network, Status> {
     }
 }
 
-impl From<TokenCounts> for v1::TokenCounts {
-    fn from(counts: TokenCounts) -> Self {
-        Self {
-            input_tokens: counts.input,
-            cached_input_tokens: counts.cached_input,
-            output_tokens: counts.output,
-            estimated_tokens: counts.estimated,
-            cache_write_tokens: counts.cache_write,
-            estimated_output_tokens: counts.estimated_output,
-            cost_nanos: counts.cost,
-            priced_calls: counts.priced_calls,
-            calls: counts.calls,
-            calls_without_figures: counts.calls_without_figures,
-            failed_calls: counts.failed_calls,
-        }
-    }
-}
-
-impl From<v1::TokenCounts> for TokenCounts {
-    fn from(counts: v1::TokenCounts) -> Self {
-        Self {
-            input: counts.input_tokens,
-            cached_input: counts.cached_input_tokens,
-            output: counts.output_tokens,
-            estimated: counts.estimated_tokens,
-            cache_write: counts.cache_write_tokens,
-            estimated_output: counts.estimated_output_tokens,
-            cost: counts.cost_nanos,
-            priced_calls: counts.priced_calls,
-            calls: counts.calls,
-            calls_without_figures: counts.calls_without_figures,
-            failed_calls: counts.failed_calls,
-        }
-    }
-}
+same_fields!(TokenCounts => v1::TokenCounts {
+    input => input_tokens,
+    cached_input => cached_input_tokens,
+    output => output_tokens,
+    estimated => estimated_tokens,
+    cache_write => cache_write_tokens,
+    estimated_output => estimated_output_tokens,
+    cost => cost_nanos,
+    priced_calls,
+    calls,
+    calls_without_figures,
+    failed_calls,
+});
 
 #[cfg(test)]
 mod tests {
