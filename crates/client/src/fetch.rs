@@ -76,3 +76,54 @@ pub async fn send(request: Request<Bytes>, options: &Options) -> Result<Answer, 
     let (head, body) = answer.into_parts();
     Ok(Answer { head, body, _connection: connection })
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    const LIMITS: Limits = Limits { time: Duration::from_secs(60), bytes: 5 };
+
+    async fn server_and_request() -> (TcpListener, Request<Bytes>) {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let request = Request::get(format!("http://{}/a?b=c", server.local_addr().unwrap()));
+        (server, request.header("accept", "*/*").body(Bytes::new()).unwrap())
+    }
+
+    /// Answers one request with `body`, and returns the lines of the request's head.
+    async fn answer(server: &TcpListener, body: &str) -> Vec<String> {
+        let mut lines = BufReader::new(server.accept().await.unwrap().0).lines();
+        let mut head: Vec<String> = Vec::new();
+        while let Some(line) = lines.next_line().await.unwrap().filter(|it| !it.is_empty()) {
+            head.push(line);
+        }
+        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        lines.get_mut().write_all(answer.as_bytes()).await.unwrap();
+        head
+    }
+
+    #[tokio::test]
+    async fn a_request_names_its_server_and_reads_a_limited_answer() {
+        let options = Options::default();
+        for (body, expected) in [("12345", Some(Bytes::from("12345"))), ("123456", None)] {
+            let (server, request) = server_and_request().await;
+            let (fetched, head) =
+                tokio::join!(fetch(request, &options, LIMITS), answer(&server, body));
+            let host = format!("host: {}", server.local_addr().unwrap());
+            assert_eq!(head, ["GET /a?b=c HTTP/1.1", host.as_str(), "accept: */*"]);
+            assert_eq!(fetched.ok().map(Response::into_body), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_server_times_out() {
+        let (_server, request) = server_and_request().await;
+        let error = fetch(request, &Options::default(), LIMITS).await.unwrap_err();
+        assert!(error.is::<TimedOut>());
+        assert_eq!(error.to_string(), "no answer within 60 s");
+    }
+}
