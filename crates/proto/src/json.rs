@@ -2,17 +2,54 @@
 
 use std::sync::OnceLock;
 
-use prost::Message;
+use prost::{
+    DecodeError, Message,
+    encoding::{DecodeContext, decode_key, skip_field},
+};
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, SerializeOptions};
 use serde_json::Value;
 
 use crate::DESCRIPTORS;
 
-/// Returns the descriptors of all messages and services.
+/// Number of the field `source_code_info`, in which the descriptor of a file has its comments.
+const COMMENTS_FIELD: u32 = 9;
+
+/// A `google.protobuf.FileDescriptorSet` whose files stay encoded.
+#[derive(Message)]
+struct EncodedFiles {
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    files: Vec<Vec<u8>>,
+}
+
+/// Removes the comments from encoded descriptors, without decoding them.
+fn without_comments(descriptors: &[u8]) -> Result<Vec<u8>, DecodeError> {
+    let mut set: EncodedFiles = EncodedFiles::decode(descriptors)?;
+    for file in &mut set.files {
+        let mut kept: Vec<u8> = Vec::new();
+        let mut rest: &[u8] = file;
+        while !rest.is_empty() {
+            let start: &[u8] = rest;
+            let (number, wire_type) = decode_key(&mut rest)?;
+            skip_field(wire_type, number, &mut rest, DecodeContext::default())?;
+            if number != COMMENTS_FIELD {
+                kept.extend_from_slice(&start[..start.len() - rest.len()]);
+            }
+        }
+        *file = kept;
+    }
+    Ok(set.encode_to_vec())
+}
+
+/// Returns the descriptors of all messages and services, without their comments.
+///
+/// Comments are two thirds of the descriptors. They would cost each daemon, and each command that
+/// prints JSON, the time to decode them and 6 MB.
 pub fn pool() -> &'static DescriptorPool {
     static POOL: OnceLock<DescriptorPool> = OnceLock::new();
     POOL.get_or_init(|| {
-        DescriptorPool::decode(DESCRIPTORS)
+        without_comments(DESCRIPTORS)
+            .ok()
+            .and_then(|bytes| DescriptorPool::decode(bytes.as_slice()).ok())
             .expect("the committed descriptors are checked by a test")
     })
 }
@@ -48,6 +85,14 @@ pub fn to_json(name: &str, message: &impl Message) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_pool_lacks_only_the_comments() {
+        let whole = DescriptorPool::decode(DESCRIPTORS).unwrap();
+        let mut expected = Vec::from_iter(whole.file_descriptor_protos().cloned());
+        expected.iter_mut().for_each(|file| file.source_code_info = None);
+        assert!(pool().file_descriptor_protos().eq(&expected));
+    }
 
     #[test]
     fn json_is_canonical_proto3() {

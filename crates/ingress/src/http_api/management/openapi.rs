@@ -5,11 +5,13 @@ use std::{
     sync::LazyLock,
 };
 
-use fleet_proto::json::pool;
+use fleet_proto::{DESCRIPTORS, json::pool};
 use hyper::body::Bytes;
+use prost::Message as _;
 use prost_reflect::{
     EnumDescriptor, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor,
 };
+use prost_types::FileDescriptorSet;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -93,7 +95,8 @@ struct Writer {
 impl Writer {
     fn new() -> Self {
         let mut comments = HashMap::new();
-        for file in pool().file_descriptor_protos().filter(|it| it.package() == "fleet.v1") {
+        let commented = FileDescriptorSet::decode(DESCRIPTORS).expect("valid descriptors");
+        for file in commented.file.iter().filter(|it| it.package() == "fleet.v1") {
             for place in file.source_code_info.iter().flat_map(|it| &it.location) {
                 let Some(comment) = &place.leading_comments else { continue };
                 let text: String = comment.trim().replace("\n ", "\n");
