@@ -4,6 +4,6 @@ const globals = require("globals");
 
 module.exports = [
   javascript.configs.recommended,
-  { ignores: ["crates/page/assets/**"], languageOptions: { globals: globals.node } },
-  { files: ["crates/page/assets/*.js"], languageOptions: { globals: globals.browser } },
+  { ignores: ["crates/platform/page/assets/**"], languageOptions: { globals: globals.node } },
+  { files: ["crates/platform/page/assets/*.js"], languageOptions: { globals: globals.browser } },
 ];

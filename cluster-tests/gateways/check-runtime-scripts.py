@@ -13,7 +13,7 @@ import tomllib
 from pathlib import Path
 
 NODE = sys.argv[1]
-DEFINITION = tomllib.loads(Path("crates/definition/runtimes/openclaw.toml").read_text())
+DEFINITION = tomllib.loads(Path("crates/kernel/definition/runtimes/openclaw.toml").read_text())
 TUNING: Path = Path(NODE).parent.resolve() / "tuning"
 PARTS: str = ",".join(sorted(DEFINITION["tuning"]["parts"]))
 Outcomes = dict[str, list[object]]

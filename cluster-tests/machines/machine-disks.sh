@@ -102,5 +102,5 @@ step_stacks() {
     esac
     said=$(on 1 "echo 'data_dir = \"$folder\"' >stack.toml; /mnt/archive/bin/fleet-cluster doctor --config stack.toml") || true
     [[ $said == *"$expected"* ]] || die "doctor does not say '$expected': $said"
-  done < <(sed -n 's/^? //p' "$root/crates/process/fixtures/disks.txt")
+  done < <(sed -n 's/^? //p' "$root/crates/kernel/process/fixtures/disks.txt")
 }

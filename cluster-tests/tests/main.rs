@@ -30,7 +30,7 @@ mod descent;
 mod domain;
 mod elections;
 mod entries;
-#[path = "../../crates/testbed/tests/in_process/every_method.rs"]
+#[path = "../../crates/dev/testbed/tests/in_process/every_method.rs"]
 mod every_method;
 mod exec;
 mod explain;

@@ -65,7 +65,7 @@ pub fn hosted_runtime(cluster: &Cluster) -> String {
     let (folder, script) = (cluster.shared().join("runtimes"), cluster.shared().join("hosted.py"));
     let codes = read_checkout("cluster-tests/agents/qr_codes.txt");
     fs::write(&script, format!("{WEBSOCKET_SERVER}CODES = {codes:?}.split(){SCRIPT}")).unwrap();
-    let openclaw = read_checkout("crates/definition/runtimes/openclaw.toml");
+    let openclaw = read_checkout("crates/kernel/definition/runtimes/openclaw.toml");
     let tables =
         openclaw.split("\n[").filter(|it| it.starts_with("link") || it.starts_with("persons"));
     let runtime = RUNTIME.replace("SCRIPT", script.to_str().unwrap());

@@ -228,7 +228,7 @@ fn browse_the_shop(cafe: &Cafe, phone: &mut Browser) {
     phone.look(1_280, 800, "light");
     phone.open(SITE);
     await_true(phone, &format!("!!{BUTTON} && !document.querySelector('iframe')"));
-    let widget = checkout("crates/page/assets/widget.js");
+    let widget = checkout("crates/platform/page/assets/widget.js");
     let packed = Command::new("gzip").arg("-c").arg(widget).output().unwrap().stdout.len();
     assert!((1..=5_000).contains(&packed), "{packed}");
     phone.value(&format!("told = 0; onmessage = () => (told += 1); {BUTTON}.click()"));

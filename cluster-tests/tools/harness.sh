@@ -21,7 +21,7 @@ build_tests() {
 }
 
 # Runs the xtask that `build_tests` has built. `cargo xtask` would compile it again, with other features.
-xtask() { CARGO_MANIFEST_DIR=$root/crates/xtask "$CARGO_TARGET_DIR/debug/xtask" "$@"; }
+xtask() { CARGO_MANIFEST_DIR=$root/crates/dev/xtask "$CARGO_TARGET_DIR/debug/xtask" "$@"; }
 
 # Installs the tools of scripts/test --all: install_tools [--quick]
 install_tools() {

@@ -31,7 +31,7 @@ export const formatOf = ({ provider }) => (provider === "anthropic" ? provider :
 
 /** @type {(name: string) => Table} */
 export function readRuntime(name) {
-  const file = `${ROOT}/crates/definition/runtimes/${name}.toml`;
+  const file = `${ROOT}/crates/kernel/definition/runtimes/${name}.toml`;
   return JSON.parse(execFileSync("python3", ["-c", READ_TOML, file], { encoding: "utf8" }));
 }
 

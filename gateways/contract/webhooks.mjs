@@ -258,7 +258,7 @@ export class Slack extends Caller {
   }
 }
 
-/** Calls the bot as `crates/page/src/chat` does. */
+/** Calls the bot as `crates/platform/page/src/chat` does. */
 export class Web extends Caller {
   lacks = ["send", "edit", "file", "owner_reads", "stranger", "trouble", "block_bot"];
   keys = { origins: [], me: [String(OWNER)] };

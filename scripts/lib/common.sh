@@ -2,7 +2,7 @@
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # The files from which cargo builds the programs, as git's pathspecs.
-code_paths=(crates proto Cargo.toml Cargo.lock ':!*.md' ':!crates/'{bench,sim,testbed,xtask} ':(exclude,glob)crates/*/tests/**')
+code_paths=(crates proto Cargo.toml Cargo.lock ':!*.md' ':!crates/dev/'{bench,sim,testbed,xtask} ':(exclude,glob)crates/*/*/tests/**')
 # The folder in which all checkouts of this machine build and test, see `in-build-tree`.
 build_home=$(realpath -m "${FLEET_BUILD_DIR:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/fleet-cluster}")
 # An older OpenClaw may need an older Node.js: NODE_VERSION=22.23.3 scripts/install --openclaw 2026.2.1

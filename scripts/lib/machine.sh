@@ -28,7 +28,7 @@ previous=/usr/lib/fleet-cluster-previous
 # The folder of the programs that this run installs; empty if the run only adds a runtime.
 new_programs=''
 ready_seconds=${FLEET_READY_SECONDS:-600}
-# The release from which a running cluster can be upgraded, as OLDEST_PEER_RELEASE in crates/core/src/rules.rs.
+# The release from which a running cluster can be upgraded, as OLDEST_PEER_RELEASE in crates/kernel/core/src/rules.rs.
 oldest_peer=0.7.0
 
 # A daemon that was given other settings with `systemctl edit` is checked with those settings.

@@ -72,7 +72,7 @@ build_runtime() {
   local work=$1 name=$2
   mkdir -p "$work/scripts/lib" "$work/cluster-tests" "$work/packaging/runtimes"
   cp -r "$root/scripts/lib" "$work/scripts/"
-  (cd "$root" && cp -r --parents gateways crates/definition/runtimes "$work/")
+  (cd "$root" && cp -r --parents gateways crates/kernel/definition/runtimes "$work/")
   cp -r "$root/cluster-tests/gateways" "$work/cluster-tests/"
   cp -r "$root/packaging/runtimes/$name" "$work/packaging/runtimes/"
   if compgen -G "$root/packaging/runtimes/$name/*/requirements.in" >/dev/null; then

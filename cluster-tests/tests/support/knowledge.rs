@@ -83,7 +83,7 @@ pub fn check_a_small_file(cafe: &Cafe, phone: &mut Browser) {
 
 /// Poppler must start in the confinement.
 pub fn read_a_pdf(cafe: &Cafe) {
-    let sample = checkout("crates/knowledge/tests/samples/prices.pdf");
+    let sample = checkout("crates/platform/knowledge/tests/samples/prices.pdf");
     let added = cafe.world.cluster.json(&["knowledge", "add", BOT, sample.to_str().unwrap()]);
     assert!(added.to_string().contains("Product: Tea | Price: 3"), "{added}");
     assert!(!added.to_string().to_lowercase().contains("poppler"), "{added}");

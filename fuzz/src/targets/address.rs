@@ -1,10 +1,10 @@
 //! Addresses: the rules of plain routes, `allowed_hosts`, requests to the proxy, and the domain.
 
-#[path = "../../../crates/api/src/domain/parse.rs"]
+#[path = "../../../crates/kernel/api/src/domain/parse.rs"]
 mod domain;
-#[path = "../../../crates/ingress/src/proxy/target.rs"]
+#[path = "../../../crates/platform/ingress/src/proxy/target.rs"]
 mod proxy;
-#[path = "../../../crates/proto/src/request_rule.rs"]
+#[path = "../../../crates/kernel/proto/src/request_rule.rs"]
 mod request_rule;
 
 use std::net::IpAddr;

@@ -1,7 +1,7 @@
 //! The files that owners give their bots: documents to search, and skills.
 
 // A path to the folder lets each of these modules find its own folder.
-#[path = "../../../crates/knowledge/src"]
+#[path = "../../../crates/platform/knowledge/src"]
 pub mod readers {
     pub mod documents;
     pub mod passages;

@@ -1,8 +1,8 @@
 //! The requests of the public API as JSON.
 
-#[path = "../../../crates/client/src/json/request.rs"]
+#[path = "../../../crates/kernel/client/src/json/request.rs"]
 mod request;
-#[path = "../../../crates/client/src/json/values.rs"]
+#[path = "../../../crates/kernel/client/src/json/values.rs"]
 mod values;
 
 use fleet_proto::{error::all_metadata, json::pool};

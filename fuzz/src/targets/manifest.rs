@@ -1,10 +1,10 @@
 //! Manifests, `.env` files, and the configuration files that agents can edit.
 
-#[path = "../../../crates/manifest/src/format/documents.rs"]
+#[path = "../../../crates/kernel/manifest/src/format/documents.rs"]
 mod documents;
-#[path = "../../../crates/manifest/src/format/numbers.rs"]
+#[path = "../../../crates/kernel/manifest/src/format/numbers.rs"]
 mod numbers;
-#[path = "../../../crates/manifest/src/format/parts.rs"]
+#[path = "../../../crates/kernel/manifest/src/format/parts.rs"]
 mod parts;
 
 use std::collections::BTreeMap;

@@ -1,17 +1,17 @@
 //! The output of programs: the lines of a turn, and the image of a QR code.
 
-#[path = "../../../crates/runner/src/board.rs"]
+#[path = "../../../crates/kernel/runner/src/board.rs"]
 pub mod board;
-#[path = "../../../crates/runner/src/events.rs"]
+#[path = "../../../crates/kernel/runner/src/events.rs"]
 pub mod events;
 #[expect(clippy::module_inception, reason = "the runner has chosen the name")]
-#[path = "../../../crates/runner/src/output.rs"]
+#[path = "../../../crates/kernel/runner/src/output.rs"]
 pub mod output;
-#[path = "../../../crates/runner/src/progress.rs"]
+#[path = "../../../crates/kernel/runner/src/progress.rs"]
 pub mod progress;
-#[path = "../../../crates/host/src/access/qr_image.rs"]
+#[path = "../../../crates/kernel/host/src/access/qr_image.rs"]
 mod qr_image;
-#[path = "../../../crates/runner/src/spool.rs"]
+#[path = "../../../crates/kernel/runner/src/spool.rs"]
 pub mod spool;
 
 use std::{io::Write, sync::LazyLock, time::Duration};
@@ -47,12 +47,12 @@ pub mod process {
 
 static PROGRAMS: LazyLock<[Program; 6]> = LazyLock::new(|| {
     [
-        include_str!("../../../crates/definition/runtimes/claude-code.toml"),
-        include_str!("../../../crates/definition/runtimes/codex.toml"),
-        include_str!("../../../crates/definition/runtimes/command.toml"),
-        include_str!("../../../crates/definition/runtimes/gemini-cli.toml"),
-        include_str!("../../../crates/definition/runtimes/kilo.toml"),
-        include_str!("../../../crates/definition/runtimes/qwen-code.toml"),
+        include_str!("../../../crates/kernel/definition/runtimes/claude-code.toml"),
+        include_str!("../../../crates/kernel/definition/runtimes/codex.toml"),
+        include_str!("../../../crates/kernel/definition/runtimes/command.toml"),
+        include_str!("../../../crates/kernel/definition/runtimes/gemini-cli.toml"),
+        include_str!("../../../crates/kernel/definition/runtimes/kilo.toml"),
+        include_str!("../../../crates/kernel/definition/runtimes/qwen-code.toml"),
     ]
     .map(|definition| {
         let text: Text = Text { name: "runtime".into(), text: definition.into() };

@@ -2,9 +2,9 @@
 //!
 //! The first line of an input is the damage. Each further line has the form `KIND PATH TEXT`.
 
-#[path = "../../../crates/cli/src/commands/skill/archive.rs"]
+#[path = "../../../crates/programs/cli/src/commands/skill/archive.rs"]
 mod archive;
-#[path = "../../../crates/cli/src/commands/skill/folder.rs"]
+#[path = "../../../crates/programs/cli/src/commands/skill/folder.rs"]
 mod folder;
 
 use std::io::{Cursor, Write};

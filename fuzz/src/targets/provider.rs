@@ -1,28 +1,28 @@
 //! Calls of models: the answers of providers, and the requests of agents.
 
-#[path = "../../../crates/ingress/src/models/answer.rs"]
+#[path = "../../../crates/platform/ingress/src/models/answer.rs"]
 mod answer;
-#[path = "../../../crates/ingress/src/models/estimate.rs"]
+#[path = "../../../crates/platform/ingress/src/models/estimate.rs"]
 mod estimate;
-#[path = "../../../crates/ingress/src/models/faults.rs"]
+#[path = "../../../crates/platform/ingress/src/models/faults.rs"]
 mod faults;
-#[path = "../../../crates/ingress/src/models/figures.rs"]
+#[path = "../../../crates/platform/ingress/src/models/figures.rs"]
 mod figures;
-#[path = "../../../crates/ingress/src/models/actions/finder.rs"]
+#[path = "../../../crates/platform/ingress/src/models/actions/finder.rs"]
 mod finder;
-#[path = "../../../crates/ingress/src/models/formats.rs"]
+#[path = "../../../crates/platform/ingress/src/models/formats.rs"]
 mod formats;
-#[path = "../../../crates/ingress/src/models/history.rs"]
+#[path = "../../../crates/platform/ingress/src/models/history.rs"]
 mod history;
-#[path = "../../../crates/ingress/src/models/mask.rs"]
+#[path = "../../../crates/platform/ingress/src/models/mask.rs"]
 mod mask;
-#[path = "../../../crates/ingress/src/models/tools/outcome.rs"]
+#[path = "../../../crates/platform/ingress/src/models/tools/outcome.rs"]
 mod outcome;
-#[path = "../../../crates/ingress/src/models/overflow.rs"]
+#[path = "../../../crates/platform/ingress/src/models/overflow.rs"]
 mod overflow;
-#[path = "../../../crates/ingress/src/models/request.rs"]
+#[path = "../../../crates/platform/ingress/src/models/request.rs"]
 mod request;
-#[path = "../../../crates/ingress/src/models/scanner.rs"]
+#[path = "../../../crates/platform/ingress/src/models/scanner.rs"]
 mod scanner;
 
 use std::collections::BTreeMap;

@@ -1,14 +1,14 @@
 //! Requests at the public listener: paths, headers and forms.
 
-#[path = "../../../crates/ingress/src/http_api/form.rs"]
+#[path = "../../../crates/platform/ingress/src/http_api/form.rs"]
 mod form;
-#[path = "../../../crates/ingress/src/webhooks/headers.rs"]
+#[path = "../../../crates/platform/ingress/src/webhooks/headers.rs"]
 mod headers;
-#[path = "../../../crates/ingress/src/webhooks/path.rs"]
+#[path = "../../../crates/platform/ingress/src/webhooks/path.rs"]
 mod path;
-#[path = "../../../crates/host/src/access/public.rs"]
+#[path = "../../../crates/kernel/host/src/access/public.rs"]
 mod public;
-#[path = "../../../crates/ingress/src/webhooks/sender.rs"]
+#[path = "../../../crates/platform/ingress/src/webhooks/sender.rs"]
 mod sender;
 
 use std::{

@@ -1,4 +1,4 @@
-# crates/runner/tests/sandbox.rs tests the confinement and the limits of a single command.
+# crates/kernel/runner/tests/sandbox.rs tests the confinement and the limits of a single command.
 all:
   only: [nanobot]
   channels: [telegram]

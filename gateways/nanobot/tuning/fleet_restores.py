@@ -36,7 +36,7 @@ def protect_again(path: Path) -> None:
 
 
 def hash_of(key: bytes, guest: str) -> str:
-    """Matches `hash_guest` in crates/control/src/auth/secrets.rs."""
+    """Matches `hash_guest` in crates/kernel/control/src/auth/secrets.rs."""
     spelling = guest.lower().replace(":+", ":")
     return hmac.digest(key, spelling.encode(errors="replace"), "sha256")[:8].hex()
 

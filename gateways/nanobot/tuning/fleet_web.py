@@ -1,4 +1,4 @@
-"""The channel `web`, which keeps each visitor's chat in HOME. `crates/page/src/chat` calls it."""
+"""The channel `web`, which keeps each visitor's chat in HOME. `crates/platform/page/src/chat` calls it."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-// The command of the table `history` in crates/definition/runtimes/openclaw.toml.
+// The command of the table `history` in crates/kernel/definition/runtimes/openclaw.toml.
 //
 // Takes one request as JSON, and prints the response. This process answers reads by itself, so that
 // the gateway may sleep. Changes go to `conversation-changes.cjs` inside the gateway.

@@ -1,6 +1,6 @@
 // Protects the guests of a bot from each other, and its owner from the guests.
 //
-// The table `bot` in crates/definition/runtimes/openclaw.toml does all that configuration can do.
+// The table `bot` in crates/kernel/definition/runtimes/openclaw.toml does all that configuration can do.
 // This file limits what reaches the model, and `guest-replies.cjs` limits what reaches a chat.
 "use strict";
 const fs = require("node:fs");

@@ -1,5 +1,5 @@
 // Adds the state of delivery to the gateway's responses to the host, as they enter the library
-// `ws`. The host's requests are in crates/definition/runtimes/openclaw.toml.
+// `ws`. The host's requests are in crates/kernel/definition/runtimes/openclaw.toml.
 "use strict";
 const { hash } = require("node:crypto");
 const { bookOf } = require("./books.cjs");

@@ -1,7 +1,7 @@
 // Lists the parts of the tuning with their edits of OpenClaw, and finds the parts that fit.
 //
 // `node parts.cjs` prints the names of the parts that fit the installation beside this file.
-// Each part also needs an entry in `tuning.parts` of crates/definition/runtimes/openclaw.toml.
+// Each part also needs an entry in `tuning.parts` of crates/kernel/definition/runtimes/openclaw.toml.
 "use strict";
 const fs = require("node:fs");
 const modules = require("node:module");

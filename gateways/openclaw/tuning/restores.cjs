@@ -12,7 +12,7 @@ const { blocks } = require("./silence.cjs");
 const { idsOf } = require("./whatsapp-numbers.cjs");
 
 /**
- * Matches `hash_guest` in crates/control/src/auth/secrets.rs.
+ * Matches `hash_guest` in crates/kernel/control/src/auth/secrets.rs.
  * @type {(key: number[], guest: string) => string}
  */
 const hashOf = (key, guest) => createHmac("sha256", Buffer.from(key))

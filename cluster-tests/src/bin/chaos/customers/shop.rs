@@ -34,7 +34,7 @@ pub fn tool(cluster: &Cluster, node: u32) -> PathBuf {
 fn require_tool(cluster: &Cluster, node: u32) -> Result<String> {
     let folder = cluster.folder(node, "etc").join("runtimes");
     fs::create_dir(&folder)?;
-    let built_in = read_checkout("crates/definition/runtimes/command.toml");
+    let built_in = read_checkout("crates/kernel/definition/runtimes/command.toml");
     fs::write(folder.join("command.toml"), format!("requires = [\"{{tool}}\"]\n{built_in}"))?;
     Ok(format!("runtime_variables.tool = {:?}\n", tool(cluster, node)))
 }
