@@ -1,5 +1,6 @@
 //! Checks which crates depend on which others. Pure crates may depend only on pure crates and on
-//! crates with plain data.
+//! crates with plain data. The kernel may not depend on the platform, and neither of them on the
+//! programs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -192,6 +193,36 @@ const DATA: &[&str] = &["smallvec", "smol_str"];
 /// External crates that only one workspace crate may depend on.
 const ONLY: &[(&str, &str)] = &[("openraft", "fleet-raft"), ("rocksdb", "fleet-raft")];
 
+/// The folders of `crates` with shipped code, the lowest first. No crate may depend on a later part
+/// than its own. `dev` has no place in this order, because the kernel uses `fleet-mutants`.
+const PARTS: [&str; 3] = ["kernel", "platform", "programs"];
+
+/// Returns the position in [`PARTS`] of the part that contains `path`.
+fn part_of(root: &Path, path: &Value) -> Option<usize> {
+    let path: &Path = Path::new(path.as_str()?);
+    PARTS.iter().position(|part| path.starts_with(root.join("crates").join(part)))
+}
+
+/// Returns a complaint for each dependency of `package` on a later part, also for those that only
+/// its tests or its build script use.
+fn dependencies_on_later_parts(root: &Path, package: &Value) -> Vec<String> {
+    let Some(own) = part_of(root, &package["manifest_path"]) else { return Vec::new() };
+    let name: &str = package["name"].as_str().unwrap_or_default();
+    let mut wrong: Vec<String> = Vec::new();
+    for dependency in package["dependencies"].as_array().into_iter().flatten() {
+        if let Some(other) = part_of(root, &dependency["path"])
+            && other > own
+        {
+            let used: &str = dependency["name"].as_str().unwrap_or_default();
+            wrong.push(format!(
+                "{name} in crates/{} may not depend on {used} in crates/{}",
+                PARTS[own], PARTS[other]
+            ));
+        }
+    }
+    wrong
+}
+
 /// Returns cargo's description of the crates of the workspace.
 pub fn metadata(root: &Path) -> Result<Value> {
     let output = Command::new(env!("CARGO"))
@@ -208,6 +239,7 @@ pub fn check(root: &Path) -> Result<()> {
     let mut wrong = Vec::new();
     for package in metadata["packages"].as_array().into_iter().flatten() {
         let name = package["name"].as_str().unwrap_or_default();
+        wrong.extend(dependencies_on_later_parts(root, package));
         let Some(allowed) = table.get(name) else {
             wrong.push(format!("{name} is not in the table"));
             continue;
@@ -241,4 +273,42 @@ pub fn check(root: &Path) -> Result<()> {
         }
     }
     if wrong.is_empty() { Ok(()) } else { bail!("{}", wrong.join("\n")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn no_crate_may_depend_on_a_later_part() {
+        let complaints = |part: &str| -> Vec<String> {
+            let package: Value = json!({
+                "name": "x",
+                "manifest_path": format!("/checkout/crates/{part}/x/Cargo.toml"),
+                "dependencies": [
+                    {"name": "anyhow"},
+                    {"name": "core", "path": "/checkout/crates/kernel/core"},
+                    {"name": "page", "path": "/checkout/crates/platform/page"},
+                    {"name": "server", "path": "/checkout/crates/programs/server", "kind": "dev"},
+                    {"name": "mutants", "path": "/checkout/crates/dev/mutants"},
+                ],
+            });
+            dependencies_on_later_parts(Path::new("/checkout"), &package)
+        };
+        assert_eq!(
+            complaints("kernel"),
+            [
+                "x in crates/kernel may not depend on page in crates/platform",
+                "x in crates/kernel may not depend on server in crates/programs"
+            ]
+        );
+        assert_eq!(
+            complaints("platform"),
+            ["x in crates/platform may not depend on server in crates/programs"]
+        );
+        assert!(complaints("programs").is_empty());
+        assert!(complaints("dev").is_empty());
+    }
 }
