@@ -206,7 +206,7 @@ impl Reader {
     /// Asks the nodes once, and returns the latest of the actions that the caller lacks.
     async fn read(&mut self, limit: u32) -> Result<WatchActionsResponse, Status> {
         let api: Arc<Api> = self.api.clone();
-        let planned = api.read(|state| self.plan(state)).await?;
+        let planned = api.store.read(|state| self.plan(state)).await?;
         let (uids, sources) = planned.map_err(|it| from_rejection(&it))?;
         let request: ReadActionsRequest = ReadActionsRequest {
             fleet: self.fleet.to_string(),

@@ -77,11 +77,14 @@ impl AuditService for Api {
                 && fleet.as_ref().is_none_or(|fleet| note.fleets.contains(fleet))
                 && request.since_time.is_none_or(|since| order(timestamp(*at)) >= order(since))
         };
-        self.read(|state| {
-            let entries = state.audit_entries().range((Bound::Unbounded, end)).rev();
-            page.fill(entries.filter(|(_, entry)| matches(entry)).map(|(_, entry)| show(entry)));
-        })
-        .await?;
+        self.store
+            .read(|state| {
+                let entries = state.audit_entries().range((Bound::Unbounded, end)).rev();
+                page.fill(
+                    entries.filter(|(_, entry)| matches(entry)).map(|(_, entry)| show(entry)),
+                );
+            })
+            .await?;
         let (entries, next_page_token) = page.finish(|entry| &entry.name);
         Ok(ListAuditEntriesResponse { entries, next_page_token })
     }

@@ -24,12 +24,13 @@ use prost::Message;
 use tonic::{Code, Status};
 
 use super::{
-    Api, backup, idempotency,
+    Api, backup,
     status::{
         absent_nodes::{self, Contact},
         agent_counts::AgentCounts,
         causes, clock_problems, listing, maintenance, problems, sick_nodes, voter_problems,
     },
+    store::idempotency,
     task,
 };
 
@@ -71,8 +72,8 @@ impl Api {
     /// Refuses a rebalance while as many agents are moving as the policy allows. Accepts a retry,
     /// because it starts no further moves.
     async fn check_free_moves(&self, request: &StartRebalanceRequest) -> Result<(), Status> {
-        let free = self.read(|state| free_moves(state, &self.observed)).await?;
-        if free > 0 || self.is_done(&request.request_id, request).await? {
+        let free = self.store.read(|state| free_moves(state, &self.observed)).await?;
+        if free > 0 || self.store.is_done(&request.request_id, request).await? {
             return Ok(());
         }
         let message = "as many agents are moving as the policy allows (`fleet-cluster placement \
@@ -270,7 +271,7 @@ impl ClusterService for Api {
         caller: Caller,
         _: GetClusterStatusRequest,
     ) -> Result<GetClusterStatusResponse, Status> {
-        self.linearize().await?;
+        self.store.linearize().await?;
         let counts = self.count_agents(caller.clone()).await;
         let mut status = self.raft.read(|state| self.status(state, counts, &caller));
         listing::shorten(&mut status);
@@ -287,10 +288,10 @@ impl ClusterService for Api {
         &self,
         request: SetMovePolicyRequest,
     ) -> Result<SetMovePolicyResponse, Status> {
-        let present = self.read(|state| state.cluster().map(|cluster| cluster.moves)).await?;
+        let present = self.store.read(|state| state.cluster().map(|cluster| cluster.moves)).await?;
         let policy = parse(&request.move_policy.unwrap_or_default(), present.unwrap_or_default())?;
         let operation = Operation::SetMovePolicy(SetMovePolicy { policy });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         let now = self.raft.read(|state| state.cluster().map(|c| convert::move_policy(c.moves)));
         Ok(SetMovePolicyResponse { move_policy: now })
     }
@@ -301,7 +302,7 @@ impl ClusterService for Api {
     ) -> Result<SetPlacementPolicyResponse, Status> {
         let policy = placement::parse_policy(request.placement_policy.clone().unwrap_or_default())?;
         let operation = Operation::SetPlacementPolicy(SetPlacementPolicy { policy });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         let now = self.raft.read(|state| placement::policy(state.placement_policy()));
         Ok(SetPlacementPolicyResponse { placement_policy: Some(now) })
     }
@@ -311,7 +312,7 @@ impl ClusterService for Api {
         request: PlanRebalanceRequest,
     ) -> Result<PlanRebalanceResponse, Status> {
         let limit = moves_max(request.moves_max)?;
-        let planned = self.read(|state| {
+        let planned = self.store.read(|state| {
             let plan = rebalance::plan(state, limit);
             PlanRebalanceResponse {
                 moves: shown(state, &plan.moves),
@@ -339,7 +340,7 @@ impl ClusterService for Api {
             let limit = limit.unwrap_or_else(|| free_moves(state, &self.observed));
             rebalance::moves(state, limit)
         });
-        let is_done: bool = self.is_done(&request.request_id, &request).await?;
+        let is_done: bool = self.store.is_done(&request.request_id, &request).await?;
         let due: &[rebalance::Move] = if is_done { &[] } else { &planned };
         let ready: Vec<rebalance::Move> = self.prepare_moves(due, request.wait_for_idle).await?;
         let planned: usize = due.len();

@@ -77,7 +77,7 @@ impl Api {
         guests.dedup();
         let record = RecordErasure { agent: bot.clone(), erasure: request.erasure, guests };
         let operation: Operation = Operation::RecordErasure(record);
-        self.linearize().await?;
+        self.store.linearize().await?;
         self.proposer.submit(operation).await?;
         Ok(RecordErasureResponse { is_recorded: true })
     }
@@ -99,7 +99,7 @@ impl Api {
                 .ok_or_else(|| Status::invalid_argument("no valid protection"))?,
             is_lifted: request.is_lifted,
         };
-        self.linearize().await?;
+        self.store.linearize().await?;
         self.proposer.submit(Operation::RecordProtection(record)).await?;
         Ok(RecordProtectionResponse {})
     }
@@ -119,7 +119,7 @@ impl Api {
             let protections = state.protections(&bot.fleet).iter().filter(|it| is_own(&it.bot));
             (erased.map(put_erased).collect(), protections.cloned().collect::<Vec<Protection>>())
         };
-        let (erased, protections) = self.read(list).await?;
+        let (erased, protections) = self.store.read(list).await?;
         let key: [u8; 32] = erasure_key(&self.secrets.agent_token_key, &bot.fleet);
         let protections = protections.iter().map(|it| show_protection(&key, it));
         let protections: Vec<GuestProtection> = protections.collect::<Result<_, Status>>()?;

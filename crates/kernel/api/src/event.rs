@@ -91,7 +91,7 @@ impl EventService for Api {
             status(Code::NotFound, "NODE_NOT_FOUND", message, &field)
         };
         let is_first_page = request.page_token.is_empty();
-        let found = self.read(|state| {
+        let found = self.store.read(|state| {
             let node = node.map(|text| known(state, text).ok_or_else(|| no_node(text)));
             let filter = Filter { agent, node: node.transpose()?, fleet, caller };
             let mut events = filter.events(state, end).peekable();

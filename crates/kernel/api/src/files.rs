@@ -286,7 +286,8 @@ impl Api {
     /// Returns stored files with their contents.
     pub(super) async fn stored_files(&self, request: GetFilesRequest) -> Result<FileSet, Status> {
         let name = resource::parse_fleet("fleet", &request.fleet)?;
-        let found = self.read(|state| state.bundle(&name, &request.digest).map(files::contents));
+        let found =
+            self.store.read(|state| state.bundle(&name, &request.digest).map(files::contents));
         found.await?.ok_or_else(|| {
             let why = format!(
                 "fleet {name} has no files with digest {:.40}: read the fleet or the agent again",

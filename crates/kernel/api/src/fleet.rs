@@ -30,7 +30,13 @@ use fleet_proto::{
 use fleet_types::{FleetName, Labels, Revision, SecretName};
 use tonic::Status;
 
-use super::{Api, paging::Page, secret::parse_names, status::route_problems};
+use super::{
+    Api,
+    paging::Page,
+    secret::parse_names,
+    status::route_problems,
+    store::{idempotency, is_made_by},
+};
 
 /// The defaults that a fleet gives its agents.
 #[derive(Clone, Default)]
@@ -220,6 +226,7 @@ impl Api {
 
     pub(super) async fn fleet(&self, name: FleetName) -> Result<Fleet, Status> {
         let found = self
+            .store
             .read(|state| state.fleets().get(&name).map(|fleet| convert::fleet(state, fleet)))
             .await?;
         found.ok_or_else(|| from_rejection(&Rejection::FleetUnknown(name)))
@@ -240,14 +247,14 @@ impl FleetService for Api {
         let (create, _) = self.creation(name.clone(), fleet)?;
         self.store_bundles(bundles).await?;
         let operation = Operation::CreateFleet(self.adopting(create, request.adopt));
-        self.change(&request.request_id, &request, operation).await?;
-        let key = crate::idempotency(&request.request_id, &request)?;
+        self.store.change(&request.request_id, &request, operation).await?;
+        let key = idempotency(&request.request_id, &request)?;
         let made = |state: &State| {
             let fleet = state.fleets().get(&name);
-            let own = fleet.filter(|it| crate::is_made_by(state, key.as_ref(), it.created))?;
+            let own = fleet.filter(|it| is_made_by(state, key.as_ref(), it.created))?;
             Some(convert::fleet(state, own))
         };
-        let fleet: Option<Fleet> = self.read(made).await?;
+        let fleet: Option<Fleet> = self.store.read(made).await?;
         let fleet = fleet.ok_or_else(|| from_rejection(&Rejection::FleetUnknown(name)))?;
         Ok(CreateFleetResponse { fleet: Some(fleet) })
     }
@@ -266,7 +273,7 @@ impl FleetService for Api {
                 route_health: route_problems::health(state, &self.meters, &self.links, fleet),
             })
         };
-        let found: Option<GetFleetResponse> = self.read(describe).await?;
+        let found: Option<GetFleetResponse> = self.store.read(describe).await?;
         found.ok_or_else(|| from_rejection(&Rejection::FleetUnknown(name)))
     }
 
@@ -283,12 +290,14 @@ impl FleetService for Api {
         let labels = convert::parse_labels("labels", request.labels)?;
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| resource::parse_fleet("page_token", name))?;
-        self.read(|state| {
-            let fleets = state.fleets().range((start, Bound::Unbounded));
-            let fleets = fleets.filter(|(name, it)| caller.sees(name) && it.labels.have(&labels));
-            page.fill(fleets.map(|(_, fleet)| convert::fleet(state, fleet)));
-        })
-        .await?;
+        self.store
+            .read(|state| {
+                let fleets = state.fleets().range((start, Bound::Unbounded));
+                let fleets =
+                    fleets.filter(|(name, it)| caller.sees(name) && it.labels.have(&labels));
+                page.fill(fleets.map(|(_, fleet)| convert::fleet(state, fleet)));
+            })
+            .await?;
         let (fleets, next_page_token) = page.finish(|fleet| &fleet.name);
         Ok(ListFleetsResponse { fleets, next_page_token })
     }
@@ -299,7 +308,7 @@ impl FleetService for Api {
     ) -> Result<DeleteFleetResponse, Status> {
         let fleet = resource::parse_fleet("name", &request.name)?;
         let operation = Operation::DeleteFleet(DeleteFleet { fleet: fleet.clone() });
-        let done = revision_of(self.change(&request.request_id, &request, operation).await?);
+        let done = revision_of(self.store.change(&request.request_id, &request, operation).await?);
         Ok(self.raft.read(|state| {
             match state.endings(&fleet).iter().rfind(|it| it.purge == 0 && it.revision == done) {
                 Some(ending) => DeleteFleetResponse {
@@ -318,14 +327,15 @@ impl FleetService for Api {
         let fleet: FleetName = resource::parse_fleet("name", &request.name)?;
         // Rules before version 14 note no ending, so only the first call can name the remains.
         let mut left: DeleteFleetResponse = DeleteFleetResponse::default();
-        let mut done: Option<Revision> = self.done_at(&request.request_id, &request).await?;
+        let mut done: Option<Revision> = self.store.done_at(&request.request_id, &request).await?;
         if done.is_none() {
-            left = self.read(|state| remains(state, &fleet)).await?;
+            left = self.store.read(|state| remains(state, &fleet)).await?;
             let purge = PurgeFleet { fleet: fleet.clone(), agents: request.agents };
-            let outcome = self.change(&request.request_id, &request, Operation::PurgeFleet(purge));
+            let outcome =
+                self.store.change(&request.request_id, &request, Operation::PurgeFleet(purge));
             done = Some(revision_of(outcome.await?));
         }
-        let result = self.read(|state| {
+        let result = self.store.read(|state| {
             // A call that has found a purge under way has the result of that purge.
             let is_own = |it: &&Ending| it.purge > 0 && Some(it.revision) <= done;
             let ending: Option<&Ending> = state.endings(&fleet).iter().rfind(is_own);

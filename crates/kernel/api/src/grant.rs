@@ -223,13 +223,16 @@ impl GrantService for Api {
         let mut secret = secret_of(&self.secrets.sealing.current(), &id);
         let create = parse(&request, id, &secret)?;
         let name = create.grant.name.clone();
-        let has_provider = self.read_to_commit(|it| it.site(SitePart::Provider).is_some()).await?;
+        let has_provider =
+            self.store.read_to_commit(|it| it.site(SitePart::Provider).is_some()).await?;
         if create.grant.login.is_some() && !has_provider {
             let why = "nobody could log in to this grant: run `fleet-cluster domain login` first";
             return Err(status(Code::FailedPrecondition, "DOMAIN_NEEDED", why, &[]));
         }
-        let outcome =
-            self.change(&request.request_id, &request, Operation::CreateGrant(create)).await?;
+        let outcome = self
+            .store
+            .change(&request.request_id, &request, Operation::CreateGrant(create))
+            .await?;
         let grant = self.raft.read(|state| state.grants().get(&name).cloned());
         if let (Outcome::Repeated(_), Some(grant)) = (outcome, &grant) {
             // The key may have been replaced since the first call.
@@ -268,7 +271,9 @@ impl GrantService for Api {
         };
         let secret_sha256: [u8; 32] = Sha256::digest(secret).into();
         let accept = AcceptInvitation { name: name.clone(), id, secret_sha256 };
-        self.change(&request.request_id, &request, Operation::AcceptInvitation(accept)).await?;
+        self.store
+            .change(&request.request_id, &request, Operation::AcceptInvitation(accept))
+            .await?;
         // The request id may be that of another grant's call.
         let grant = self.raft.read(|state| state.grants().get(&name).cloned());
         let grant = grant.filter(|it| it.secret_sha256 == secret_sha256);
@@ -285,7 +290,7 @@ impl GrantService for Api {
     ) -> Result<ListGrantsResponse, Status> {
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| parse_name("page_token", name))?;
-        let ended = self.read(|state| {
+        let ended = self.store.read(|state| {
             let grants = state.grants().range((start, Bound::Unbounded)).map(|(_, it)| &**it);
             let is_listed =
                 |grant: &&Grant| caller.provisioning().is_none_or(|it| it.manages(grant));
@@ -302,7 +307,7 @@ impl GrantService for Api {
         request: RevokeGrantRequest,
     ) -> Result<RevokeGrantResponse, Status> {
         let revoke = RevokeGrant { name: parse_name("name", &request.name)? };
-        self.change(&request.request_id, &request, Operation::RevokeGrant(revoke)).await?;
+        self.store.change(&request.request_id, &request, Operation::RevokeGrant(revoke)).await?;
         Ok(RevokeGrantResponse {})
     }
 
@@ -311,7 +316,7 @@ impl GrantService for Api {
         request: ConfirmGrantRequest,
     ) -> Result<ConfirmGrantResponse, Status> {
         let confirm = ConfirmGrant { name: parse_name("name", &request.name)? };
-        self.change(&request.request_id, &request, Operation::ConfirmGrant(confirm)).await?;
+        self.store.change(&request.request_id, &request, Operation::ConfirmGrant(confirm)).await?;
         Ok(ConfirmGrantResponse {})
     }
 
@@ -320,13 +325,14 @@ impl GrantService for Api {
         caller: Caller,
         request: EndCertificatesRequest,
     ) -> Result<EndCertificatesResponse, Status> {
-        self.read_to_commit(|_| ()).await?;
+        self.store.read_to_commit(|_| ()).await?;
         if caller == Caller::Certificate {
             let why = "this call would end the certificate that it uses: first run `fleet-cluster access \
                        grant NAME --role admin --save FILE`, then repeat this command with --context FILE";
             return Err(status(Code::FailedPrecondition, "GRANT_NEEDED", why, &[]));
         }
-        self.change(&request.request_id, &request, Operation::EndCertificates(EndCertificates))
+        self.store
+            .change(&request.request_id, &request, Operation::EndCertificates(EndCertificates))
             .await?;
         Ok(EndCertificatesResponse::default())
     }

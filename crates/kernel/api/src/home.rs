@@ -143,7 +143,7 @@ impl Api {
 
     /// Returns an agent and the host of its node.
     pub(super) async fn placed(&self, id: &AgentId) -> Result<(Agent, HostOf), Status> {
-        let found = self.read(|state| {
+        let found = self.store.read(|state| {
             let agent = state.agent(id)?.clone();
             let host = agent.placement.as_ref().and_then(|it| self.host_of(state, it.node));
             Some((agent, host))
@@ -285,7 +285,7 @@ type Parts = Pin<Box<dyn Stream<Item = Result<ExportHomeResponse, Status>> + Sen
 impl HomeService for Api {
     async fn list_homes(&self, request: ListHomesRequest) -> Result<ListHomesResponse, Status> {
         let id = resource::parse_agent("name", &request.name)?;
-        let hosts = self.read(|state| {
+        let hosts = self.store.read(|state| {
             let up = state.nodes().values().filter(|node| node.status == NodeStatus::Active);
             let hosts: Vec<HostOf> = up.filter_map(|it| self.host_of(state, it.id)).collect();
             let placed = state.agent(&id).and_then(|agent| agent.placement.as_ref());
@@ -323,17 +323,17 @@ impl HomeService for Api {
         let has_note = |it: &Agent| it.writes().loss.is_some() || it.writes().newer_on.is_some();
         let look = |state: &State| state.agent(&id).map(|it| (it.generation, has_note(it)));
         let unknown = || from_rejection(&Rejection::AgentUnknown(id.clone()));
-        let (generation, had_note) = self.read(look).await?.ok_or_else(unknown)?;
+        let (generation, had_note) = self.store.read(look).await?.ok_or_else(unknown)?;
         let note =
             NoteWrites { agents: vec![(id.clone(), generation)], note: WritesNote::Dismissed };
-        self.change(&request.request_id, &request, Operation::NoteWrites(note)).await?;
+        self.store.change(&request.request_id, &request, Operation::NoteWrites(note)).await?;
         let dismissed = had_note && self.raft.read(look).is_some_and(|it| !it.1);
         Ok(v1::DismissLossResponse { dismissed })
     }
 
     async fn accept_home(&self, request: AcceptHomeRequest) -> Result<AcceptHomeResponse, Status> {
         let agent = resource::parse_agent("name", &request.name)?;
-        let consequence = self.read(|state| {
+        let consequence = self.store.read(|state| {
             let waiting = state.agent(&agent).filter(|agent| waits_for_home(agent));
             waiting.map(|agent| {
                 format!("starts with {}", HomeWait::of(state, &self.copies, agent).fallback())
@@ -341,7 +341,7 @@ impl HomeService for Api {
         });
         let consequence = consequence.await?.unwrap_or_default();
         let operation = Operation::AcceptHome(AcceptHome { agent });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         Ok(AcceptHomeResponse { consequence })
     }
 
@@ -364,15 +364,15 @@ impl HomeService for Api {
     async fn purge_home(&self, request: PurgeHomeRequest) -> Result<PurgeHomeResponse, Status> {
         let id = resource::parse_agent("name", &request.name)?;
         let mut was_unknown = false;
-        if !self.is_done(&request.request_id, &request).await? {
+        if !self.store.is_done(&request.request_id, &request).await? {
             was_unknown = self.raft.read(|state| {
                 let is_named = state.agent(&id).is_some() || state.purges().contains_key(&id);
                 !is_named && state.home_of(&id).is_none()
             });
             let operation = Operation::PurgeHome(PurgeHome { agent: id.clone() });
-            self.change(&request.request_id, &request, operation).await?;
+            self.store.change(&request.request_id, &request, operation).await?;
         }
-        let progress = self.read(|state| self.home_purge_progress(state, &id)).await?;
+        let progress = self.store.read(|state| self.home_purge_progress(state, &id)).await?;
         Ok(PurgeHomeResponse { was_unknown, ..progress })
     }
 
@@ -424,10 +424,11 @@ impl HomeService for Api {
 
     async fn export_home(&self, request: ExportHomeRequest) -> Result<Parts, Status> {
         let id = resource::parse_agent("name", &request.name)?;
-        let (mut host, is_copy) = match self.read(|state| self.left_behind(state, &id)).await? {
-            Some(found) => found,
-            None => (self.placed(&id).await?.1, false),
-        };
+        let (mut host, is_copy) =
+            match self.store.read(|state| self.left_behind(state, &id)).await? {
+                Some(found) => found,
+                None => (self.placed(&id).await?.1, false),
+            };
         let point = if is_copy { "copy".into() } else { String::new() };
         let export = host::ExportHomeRequest { agent: Some(agent_key(&id)), point };
         let parts = host.client.export_home(export).await?.into_inner();

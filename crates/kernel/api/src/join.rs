@@ -174,7 +174,7 @@ impl JoinService for Api {
     ) -> Result<CheckJoinResponse, Status> {
         let is_from_elsewhere = is_from_elsewhere(&request);
         let request = request.into_inner();
-        let checked = self.read(|state| check_token(state, &request)).await?;
+        let checked = self.store.read(|state| check_token(state, &request)).await?;
         checked.map_err(|rejection| from_rejection(&rejection))?;
         let invalid = |e| invalid_field("ADDRESS_INVALID", "api_address", &request.api_address, e);
         let api = HostPort::parse_api(&request.api_address).map_err(invalid)?;
@@ -202,6 +202,7 @@ impl JoinService for Api {
         let admit = parse(&request)?;
         // Check the secret before anything is proposed, so that guesses never reach the log.
         let known: bool = self
+            .store
             .read(|state| {
                 let token = state.tokens().get(&admit.token);
                 let secret = token.map(|token| token.secret_sha256);

@@ -1,8 +1,8 @@
 //! The public API, with one file or folder for each service.
 //!
 //! The code here runs only on the leader, because the gate forwards calls that reach another node.
-//! A method parses its request, then reads the state with [`Api::read`] or commits a command with
-//! [`Api::change`]. Read `fleet.rs` first, which is the simplest service.
+//! A method parses its request, then reads the state with [`Store::read`] or commits a command
+//! with [`Store::change`]. Read `token.rs` first, which is a simple service.
 //!
 //! - `backup/`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`
 //!   and `join.rs` are the services, with `grant.rs`, `audit.rs`, `usage.rs`, `task/` and
@@ -49,26 +49,23 @@ mod schedule;
 mod secret;
 pub mod shutdown;
 mod status;
+pub mod store;
 mod task;
 mod token;
 mod update_rule;
 mod usage;
 mod wait;
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
-};
+use std::sync::Arc;
 
 use fleet_client::Identity;
 use fleet_control::{
-    auth::{pki::Authority, request_ids::stored_id},
+    auth::pki::Authority,
     data_dir::VoterSecrets,
     leader::{Copies, Meters, Observed, cluster::links::Links, driver::Driver},
     lease::table::Leases,
-    proposer::{Proposer, not_leader},
+    proposer::Proposer,
 };
-use fleet_core::{Operation, Outcome, Request as Idempotency, State};
 use fleet_definition::Runtimes;
 use fleet_proto::{
     host::{
@@ -76,18 +73,21 @@ use fleet_proto::{
     },
     v1::{self, manifest_service_server::ManifestServiceServer},
 };
-use fleet_raft::{Node, ReadError};
-use fleet_types::{Revision, Timestamp, limits};
-use prost::Name;
-use sha2::{Digest, Sha256};
+use fleet_raft::Node;
+use fleet_types::limits;
 use tokio::sync::watch;
-use tonic::{Status, codec::CompressionEncoding, service::RoutesBuilder};
+use tonic::{codec::CompressionEncoding, service::RoutesBuilder};
 
 pub use crate::status::remedies::remedy;
-use crate::status::{notifier, overview};
+use crate::{
+    status::{notifier, overview},
+    store::Store,
+};
 
 /// Everything that the services share.
 pub struct Api {
+    /// Reads and changes the replicated state.
+    pub store: Store,
     /// This node's Raft instance.
     pub raft: Node,
     /// Proposes commands to Raft.
@@ -113,9 +113,6 @@ pub struct Api {
     /// Why this node cannot be called at the address that it advertises; none while it can be
     /// called.
     pub unreached: watch::Receiver<Option<String>>,
-    /// The last term in which this node led and had applied all entries of earlier leaders; 0
-    /// before the first.
-    pub settled: AtomicU64,
     /// Locks for the calls that begin changes.
     pub change_turns: change::ChangeTurns,
     /// The tokens that the hosts have counted.
@@ -132,92 +129,6 @@ pub struct Api {
     pub schemas: review::Schemas,
     /// The open challenge and the logins under way at the cluster's domain.
     pub site: domain::Memory,
-}
-
-/// Returns a call's idempotency key with the fingerprint of its content. The fingerprint covers the
-/// kind of the message, because many calls have the same fields.
-fn idempotency<T: Name>(request_id: &str, content: &T) -> Result<Option<Idempotency>, Status> {
-    let Some(id) = stored_id(request_id)? else { return Ok(None) };
-    Ok(Some(Idempotency { id, fingerprint: fingerprint(content) }))
-}
-
-/// Returns a number that two messages share only when their kind and content are the same.
-fn fingerprint<T: Name>(content: &T) -> u64 {
-    let hash = Sha256::new_with_prefix(T::full_name()).chain_update(content.encode_to_vec());
-    let hash = hash.finalize();
-    let (first, _) = hash.split_at(8);
-    u64::from_be_bytes(first.try_into().expect("8 bytes"))
-}
-
-/// Returns false if a record with this time of creation is not the one that a request has created.
-///
-/// A repeated creation must not return the successor, because its caller would take the successor's
-/// id for its own.
-fn is_made_by(state: &State, request: Option<&Idempotency>, created: Timestamp) -> bool {
-    let known = request.and_then(|it| state.requests().get(&it.id));
-    known.is_none_or(|it| it.at == created || it.at == Timestamp(0))
-}
-
-impl Api {
-    /// Returns whether a request was carried out before. The things that such a request names may
-    /// be gone.
-    async fn is_done(&self, request_id: &str, content: &impl Name) -> Result<bool, Status> {
-        Ok(self.done_at(request_id, content).await?.is_some())
-    }
-
-    /// Returns the revision at which a request was carried out; none for a new request.
-    async fn done_at(
-        &self,
-        request_id: &str,
-        content: &impl Name,
-    ) -> Result<Option<Revision>, Status> {
-        let Some(key) = idempotency(request_id, content)? else { return Ok(None) };
-        let known = |state: &State| {
-            let known = state.requests().get(&key.id)?;
-            (known.fingerprint == key.fingerprint).then_some(known.revision)
-        };
-        self.read(known).await
-    }
-
-    /// Returns once reads see the state as it is now or later.
-    async fn linearize(&self) -> Result<(), Status> {
-        self.raft.linearize().await.map_err(|error| match error {
-            ReadError::NotLeader { leader } => not_leader(leader),
-            ReadError::NoQuorum(_) => not_leader(None),
-        })
-    }
-
-    /// Reads the state for a command that this node will commit.
-    ///
-    /// Once per term, waits until the entries of earlier leaders are applied. After that the local
-    /// state is current, because this node applies its own entries before it answers. A former
-    /// leader may see an old state here, but cannot commit anything.
-    async fn read_to_commit<T>(&self, read: impl FnOnce(&State) -> T) -> Result<T, Status> {
-        let term = self.raft.status().term;
-        if self.settled.load(Ordering::Relaxed) != term {
-            Box::pin(self.linearize()).await?;
-            self.settled.store(term, Ordering::Relaxed);
-        }
-        Ok(self.raft.read(read))
-    }
-
-    /// Reads the state as it is now or later, never as it was.
-    async fn read<T>(&self, read: impl FnOnce(&State) -> T) -> Result<T, Status> {
-        self.linearize().await?;
-        Ok(self.raft.read(read))
-    }
-
-    /// Commits an operation under a call's idempotency key.
-    async fn change(
-        &self,
-        request_id: &str,
-        content: &impl Name,
-        operation: Operation,
-    ) -> Result<Outcome, Status> {
-        let key = idempotency(request_id, content)?;
-        let build: fleet_control::proposer::Build = Box::new(move |_| Ok(operation));
-        self.proposer.commit(key, content.encoded_len(), build).await
-    }
 }
 
 /// Starts the tasks that watch the cluster while this node leads, or hears no leader.

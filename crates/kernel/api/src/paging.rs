@@ -14,7 +14,7 @@ use fleet_types::{
 use prost::{Message, Name};
 use tonic::Status;
 
-use super::fingerprint;
+use super::store::fingerprint;
 
 /// Separates the name from the fingerprint. No record has this character in its name.
 const SEPARATOR: char = '~';

@@ -37,7 +37,10 @@ use super::{
         submit::{check_attempts, check_session, check_text, parse_group, parse_time},
     },
 };
-use crate::update_rule::{StatedVersion, check_nothing_erased};
+use crate::{
+    store::idempotency,
+    update_rule::{StatedVersion, check_nothing_erased},
+};
 
 /// Longest delay with which a missed time fires, unless the owner states one, in milliseconds.
 const CATCH_UP_MS: u64 = 3_600 * 1_000;
@@ -115,8 +118,10 @@ impl ScheduleService for Api {
         let version = StatedVersion::parse(request.api_version)?;
         let stated = request.schedule.get_or_insert_default();
         let key = parse_name("schedule.name", &stated.name)?;
-        let stored =
-            self.read(|state| state.schedules().get(&key).map(|it| Schedule::clone(it))).await?;
+        let stored = self
+            .store
+            .read(|state| state.schedules().get(&key).map(|it| Schedule::clone(it)))
+            .await?;
         let mut completed = stated.clone();
         let keep = |old: &Schedule| version.keep("schedule", &as_stated(old), &mut completed, &[]);
         let kept_fields = stored.as_ref().map(keep).unwrap_or_default();
@@ -128,7 +133,7 @@ impl ScheduleService for Api {
         if stored.as_ref().is_none_or(|old| old.terms.cron != terms.cron) {
             check_new(&terms.cron)?;
         }
-        let is_done = self.is_done(&request.request_id, &request).await?;
+        let is_done = self.store.is_done(&request.request_id, &request).await?;
         let old = stored.filter(|_| !(is_done && request.only_new));
         if request.only_new && old.is_some() {
             return Err(from_rejection(&Rejection::from(TaskRejection::ScheduleExists(
@@ -152,7 +157,7 @@ impl ScheduleService for Api {
             self.raft.read(|state| self.recipients(state, &terms.recipient))?;
             let bytes = SMALL + terms.sealed.len();
             let set = SetSchedule { name: key.1, terms, next, must_be_new: request.only_new };
-            let key = super::idempotency(&request.request_id, &request)?;
+            let key = idempotency(&request.request_id, &request)?;
             self.proposer.commit(key, bytes, Box::new(|_| Ok(Operation::SetSchedule(set)))).await?;
         }
         Ok(response)
@@ -185,7 +190,7 @@ impl ScheduleService for Api {
             page.fill(listed.map(|(_, schedule)| show(schedule)));
             check_fleet(state, fleet.as_ref())
         };
-        self.read(fill).await??;
+        self.store.read(fill).await??;
         let (schedules, next_page_token) = page.finish(|schedule| &schedule.name);
         Ok(v1::ListSchedulesResponse { schedules, next_page_token })
     }
@@ -196,10 +201,10 @@ impl ScheduleService for Api {
     ) -> Result<v1::PauseScheduleResponse, Status> {
         let schedule = parse_name("name", &request.name)?;
         let terms =
-            self.read(|state| require(state, &schedule).map(|it| it.terms.clone())).await??;
+            self.store.read(|state| require(state, &schedule).map(|it| it.terms.clone())).await??;
         let next = request.resume.then(|| next_time(&terms)).transpose()?.map(|(_, next)| next);
         let pause = Operation::PauseSchedule(PauseSchedule { schedule, next });
-        self.change(&request.request_id, &request, pause).await?;
+        self.store.change(&request.request_id, &request, pause).await?;
         Ok(v1::PauseScheduleResponse {})
     }
 
@@ -218,7 +223,7 @@ impl ScheduleService for Api {
             let key = &self.secrets.agent_token_key;
             Ok::<_, Status>(task_of(state, &self.runtimes, key, schedule, &occasion))
         };
-        let submit = self.read(find).await??;
+        let submit = self.store.read(find).await??;
         let task = resource::task(&submit.fleet, submit.id);
         let bytes = SMALL + submit.sealed.len() + submit.agents.len() * 64;
         self.proposer.commit(None, bytes, Box::new(|_| Ok(Operation::SubmitTasks(submit)))).await?;
@@ -231,7 +236,7 @@ impl ScheduleService for Api {
     ) -> Result<v1::DeleteScheduleResponse, Status> {
         let schedule = parse_name("name", &request.name)?;
         let delete = Operation::DeleteSchedule(DeleteSchedule { schedule });
-        self.change(&request.request_id, &request, delete).await?;
+        self.store.change(&request.request_id, &request, delete).await?;
         Ok(v1::DeleteScheduleResponse {})
     }
 }

@@ -9,6 +9,7 @@ use fleet_control::{
         caller::Caller,
         keyring::Keyring,
         recovery_code::RecoveryCode,
+        request_ids::stored_id,
         sealing::{Sealed, fingerprint, open, open_repository, seal},
     },
     leader::cluster::keys::{Replacement, Tally},
@@ -134,7 +135,7 @@ impl SecretService for Api {
         check_value(&value)?;
         let root = self.secrets.agent_token_key;
         let keys: Keyring = self.secrets.sealing.clone();
-        let key = crate::stored_id(&request_id)?.map(|id| {
+        let key = stored_id(&request_id)?.map(|id| {
             let fingerprint = fingerprint(&root, &fleet, &name, &value);
             Idempotency { id, fingerprint }
         });
@@ -155,12 +156,12 @@ impl SecretService for Api {
             Ok(is_new(state) && find_stored(state).is_none_or(|(_, is_asked)| !is_asked))
         };
         // The trial precedes the turn, so that a slow provider holds up no other change.
-        if !allow_refused_key && self.read(needs_trial).await?? {
+        if !allow_refused_key && self.store.read(needs_trial).await?? {
             tried = self.try_key(&fleet, &name, Some(&value), began).await;
             check_accepted(&name, &tried)?;
         }
         let turn = self.change_turns.of(&fleet).lock().await;
-        let stored = self.read(find_stored).await?;
+        let stored = self.store.read(find_stored).await?;
         // An unchanged value reaches no log entry, and the answer would confirm a guessed key.
         self.raft.read(|state| check_caller(state, &fleet, &name))?;
         let unchanged = stored.is_some_and(|(_, is_asked)| is_asked);
@@ -184,7 +185,7 @@ impl SecretService for Api {
             self.proposer.commit(key, bytes, build).await?;
         }
         let shown = |state: &State| state.secret(&fleet, &name).map(|_| show(state, &fleet, &name));
-        let secret = self.read(shown).await?;
+        let secret = self.store.read(shown).await?;
         drop(turn);
         let index: u64 = *self.raft.applied_index().borrow();
         if tried.route_trials.is_empty() {
@@ -202,20 +203,22 @@ impl SecretService for Api {
         let fleet: Option<FleetName> = listed_fleet(&request.parent)?;
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let start = page.start(|name| resource::parse_secret("page_token", name))?;
-        self.read(|state| {
-            let is_listed =
-                |name: &FleetName| caller.sees(name) && fleet.as_ref().is_none_or(|of| name == of);
-            let stored = state.secrets().keys().filter(|(of, _)| is_listed(of));
-            let mut all: BTreeSet<(FleetName, SecretName)> = stored.cloned().collect();
-            let fleets = state.fleets().values();
-            for of in fleets.filter(|of| request.show_missing && is_listed(&of.name)) {
-                let named = state.named_secrets(of).into_iter();
-                all.extend(named.map(|name| (of.name.clone(), name.clone())));
-            }
-            let rest = all.range((start, Bound::Unbounded));
-            page.fill(rest.map(|(of, name)| show(state, of, name)));
-        })
-        .await?;
+        self.store
+            .read(|state| {
+                let is_listed = |name: &FleetName| {
+                    caller.sees(name) && fleet.as_ref().is_none_or(|of| name == of)
+                };
+                let stored = state.secrets().keys().filter(|(of, _)| is_listed(of));
+                let mut all: BTreeSet<(FleetName, SecretName)> = stored.cloned().collect();
+                let fleets = state.fleets().values();
+                for of in fleets.filter(|of| request.show_missing && is_listed(&of.name)) {
+                    let named = state.named_secrets(of).into_iter();
+                    all.extend(named.map(|name| (of.name.clone(), name.clone())));
+                }
+                let rest = all.range((start, Bound::Unbounded));
+                page.fill(rest.map(|(of, name)| show(state, of, name)));
+            })
+            .await?;
         let (secrets, next_page_token) = page.finish(|secret| &secret.name);
         Ok(ListSecretsResponse { secrets, next_page_token })
     }
@@ -228,18 +231,18 @@ impl SecretService for Api {
         let keyring: &Keyring = &secrets.sealing;
         let replacement: Replacement<'_> = Replacement { raft, proposer, identity, keyring };
         let _turn: tokio::sync::MutexGuard<'_, ()> = keyring.begin_replacing().await;
-        let is_repeated: bool = self.is_done(&request.request_id, &request).await?;
+        let is_repeated: bool = self.store.is_done(&request.request_id, &request).await?;
         let note: Operation = Operation::Reseal(Reseal::default());
         if !is_repeated {
-            let id: Option<RequestId> = crate::stored_id(&request.request_id)?;
+            let id: Option<RequestId> = stored_id(&request.request_id)?;
             if id.is_some_and(|id| raft.read(|state| state.requests().contains_key(&id))) {
                 // The state machine refuses the id of another request, before the key changes.
-                self.change(&request.request_id, &request, note.clone()).await?;
+                self.store.change(&request.request_id, &request, note.clone()).await?;
             }
             replacement.begin().await?;
         }
         let tally: Tally = replacement.complete().await?;
-        self.change(&request.request_id, &request, note).await?;
+        self.store.change(&request.request_id, &request, note).await?;
         let target: Repository = raft
             .read(|state| open_repository(keyring, &state.backups()?.target))
             .unwrap_or_default();
@@ -264,9 +267,9 @@ impl SecretService for Api {
         request: DeleteSecretRequest,
     ) -> Result<DeleteSecretResponse, Status> {
         let (fleet, name) = resource::parse_secret("name", &request.name)?;
-        self.read_to_commit(|_| ()).await?;
+        self.store.read_to_commit(|_| ()).await?;
         let operation = Operation::DeleteSecret(DeleteSecret { fleet, name });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         Ok(DeleteSecretResponse {})
     }
 }

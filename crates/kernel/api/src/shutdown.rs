@@ -47,7 +47,7 @@ impl Api {
     /// Closes a node and asks its agents to leave, unless both have happened. Returns the number of
     /// agents that leave later.
     async fn close_for_shutdown(&self, node: NodeId, epoch: Epoch) -> Result<usize, Status> {
-        let due = self.read(|state| {
+        let due = self.store.read(|state| {
             let known = state.nodes().get(&node).ok_or(Rejection::NodeUnknown(node))?;
             let ways = Ways {
                 keeper: &|agent| self.copies.keeper(agent),

@@ -62,7 +62,7 @@ impl TokenService for Api {
             ttl_ms: ttl_ms(&request)?,
             uses: request.uses.max(1),
         });
-        let made = match self.change(&request.request_id, &request, operation).await? {
+        let made = match self.store.change(&request.request_id, &request, operation).await? {
             // The first call created the token under another id. Find the token by its secret,
             // unless it is gone.
             Outcome::Repeated(_) => self.raft.read(|state| {
@@ -88,11 +88,12 @@ impl TokenService for Api {
     async fn list_tokens(&self, request: ListTokensRequest) -> Result<ListTokensResponse, Status> {
         let mut page = Page::new(request.page_size, &request.page_token)?;
         let names = (page.start(|name| Ok(name.to_owned()))?, Bound::Unbounded);
-        self.read(|state| {
-            let tokens = state.tokens().values().map(show);
-            page.fill(tokens.filter(|token| names.contains(&token.name)));
-        })
-        .await?;
+        self.store
+            .read(|state| {
+                let tokens = state.tokens().values().map(show);
+                page.fill(tokens.filter(|token| names.contains(&token.name)));
+            })
+            .await?;
         let (tokens, next_page_token) = page.finish(|token| &token.name);
         Ok(ListTokensResponse { tokens, next_page_token })
     }
@@ -109,7 +110,7 @@ impl TokenService for Api {
         };
         let token = id.parse().map_err(|_| unknown())?;
         let operation = Operation::RevokeToken(RevokeToken { token });
-        let revoked = self.change(&request.request_id, &request, operation).await;
+        let revoked = self.store.change(&request.request_id, &request, operation).await;
         revoked.map_err(|refused| match refused.code() {
             Code::PermissionDenied => unknown(),
             _ => refused,

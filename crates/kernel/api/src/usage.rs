@@ -164,7 +164,7 @@ impl UsageService for Api {
             (page.start(|name| resource::parse_agent("page_token", name))?, Bound::Unbounded);
         // A purged fleet's usage has another name, which no grant for the old name covers.
         let billed_as = |state: &State| state.tenancy(fleet.as_ref()?)?.billed_as.clone();
-        let billed_as: Option<FleetName> = self.read(billed_as).await?;
+        let billed_as: Option<FleetName> = self.store.read(billed_as).await?;
         let fleet: Option<FleetName> = billed_as.filter(|it| caller.sees(it)).or(fleet);
         let is_asked = |of: &FleetName| caller.sees(of) && fleet.as_ref().is_none_or(|it| it == of);
         let today = Day::of(clock::cluster_now());

@@ -176,9 +176,12 @@ impl Source for Leader {
         let api = &self.api;
         let Ok(agent) = resource::parse_agent("name", name) else {
             let fleet = resource::parse_fleet("name", name)?;
-            return api.read(|state| api.purge_result(state, &fleet, self.ending.as_ref())).await;
+            return api
+                .store
+                .read(|state| api.purge_result(state, &fleet, self.ending.as_ref()))
+                .await;
         };
-        let home = api.read(|state| api.home_purge_progress(state, &agent)).await?;
+        let home = api.store.read(|state| api.home_purge_progress(state, &agent)).await?;
         Ok(PurgeFleetResponse {
             done: home.erasing_nodes.is_empty() && home.down_nodes.is_empty(),
             erasing_nodes: home.erasing_nodes,
@@ -229,7 +232,7 @@ impl Open {
         let response = self.waiting.next().await?;
         if response.verdict() != Verdict::Waiting {
             // A former leader that is cut off has old reports.
-            self.api.linearize().await?;
+            self.api.store.linearize().await?;
         }
         Ok(response)
     }
@@ -263,7 +266,7 @@ impl Service {
 
     async fn open(&self, caller: &Caller, wait: Wait) -> Result<Box<Open>, Status> {
         let slot = self.take_slot(caller)?;
-        self.api.linearize().await?;
+        self.api.store.linearize().await?;
         let ending: Option<Ending> = match &wait {
             Wait::Purge(purge) => self.api.raft.read(|state| check_purged(state, &purge.name))?,
             _ => None,

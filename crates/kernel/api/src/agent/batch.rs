@@ -17,7 +17,7 @@ use super::{
     parse::clear_output_fields,
     plan::{check_count, drafts, first},
 };
-use crate::{Api, idempotency};
+use crate::{Api, store::idempotency};
 
 impl Api {
     /// Makes fleets and agents, all or none, and answers the agents in the order of the requests.
@@ -35,7 +35,7 @@ impl Api {
         requests.for_each(clear_output_fields);
         let key = idempotency(&request.request_id, &request)?;
         // Agents take defaults from the fleets that exist, so the state must be current.
-        self.read_to_commit(|_| ()).await?;
+        self.store.read_to_commit(|_| ()).await?;
         let (mut parsed, refused) =
             self.read_fleets(request.fleets, |_, planned| planned.fleet.is_none());
         if !refused.is_empty() {
@@ -84,7 +84,7 @@ impl Api {
         let finish_ms: u64 =
             if request.finish_tasks { self.observed.turns.task_wait_ms() } else { 0 };
         let operation = Operation::DeleteAgents(DeleteAgents { agents, finish_ms });
-        self.change(&request.request_id, request, operation).await?;
+        self.store.change(&request.request_id, request, operation).await?;
         Ok(())
     }
 }

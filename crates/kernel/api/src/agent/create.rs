@@ -104,7 +104,7 @@ pub(super) fn planned_agent(state: &State, fleet: &FleetName, draft: &AgentDraft
 impl Api {
     /// Returns the defaults that a fleet gives its agents; empty when there is no such fleet.
     async fn fleet_defaults(&self, fleet: &FleetName) -> Result<FleetDefaults, Status> {
-        let defaults = self.read_to_commit(|state| FleetDefaults::of(state, fleet)).await?;
+        let defaults = self.store.read_to_commit(|state| FleetDefaults::of(state, fleet)).await?;
         Ok(defaults.unwrap_or_default())
     }
 
@@ -175,7 +175,9 @@ impl Api {
             // A new leader may refuse a repeated call for lack of room before it has applied the
             // entry that carried out the first call.
             let settled = refusal.code() != Code::ResourceExhausted;
-            if settled || !Box::pin(self.read(|state| is_repeated(state, key.as_ref()))).await? {
+            if settled
+                || !Box::pin(self.store.read(|state| is_repeated(state, key.as_ref()))).await?
+            {
                 return Err(refusal);
             }
         }
@@ -188,7 +190,7 @@ impl Api {
         &self,
         plan: impl FnOnce(&mut Planner<'_>) -> CreateAgents,
     ) -> Result<Vec<Agent>, Status> {
-        let planned = self.read(|state| {
+        let planned = self.store.read(|state| {
             let op = plan(&mut Planner::beside_moves(state));
             let drafts = op.agents.iter().map(|draft| (&op.fleet, draft));
             check_create(state, &op)

@@ -128,7 +128,7 @@ impl Api {
             Bound::Unbounded => filter.start(),
             after => after,
         };
-        self.linearize().await?;
+        self.store.linearize().await?;
         if let Some(fleet) = &filter.fleet
             && !self.raft.read(|state| state.fleets().contains_key(fleet))
         {

@@ -70,6 +70,7 @@ impl Api {
             return Err(invalid_field("FILTER_INVALID", "mask_secrets", "true", why));
         }
         let host = self
+            .store
             .read(|state| {
                 let agent = state.agent(&id)?;
                 let node = state.nodes().get(&agent.placement.as_ref()?.node)?;

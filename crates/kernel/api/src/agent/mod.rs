@@ -65,7 +65,7 @@ use tonic::Status;
 
 use self::logs::Logs;
 pub(super) use self::{environment::check_variable_count, list::for_role, versions::check_version};
-use super::Api;
+use super::{Api, store::is_made_by};
 
 impl Api {
     pub(crate) async fn agent(&self, id: AgentId) -> Result<Agent, Status> {
@@ -73,7 +73,7 @@ impl Api {
             let agent = state.agent(&id)?;
             Some(Agent { from_fleet: from_fleet(state, agent), ..self.show_agent(state, agent) })
         };
-        let found = self.read(show).await?;
+        let found = self.store.read(show).await?;
         found.ok_or_else(|| from_rejection(&Rejection::AgentUnknown(id)))
     }
 
@@ -87,7 +87,7 @@ impl Api {
         let agent = resource::parse_agent("name", name)?;
         let operation =
             Operation::SetAgentDesired(SetAgentDesired { agent: agent.clone(), desired });
-        self.change(request_id, content, operation).await?;
+        self.store.change(request_id, content, operation).await?;
         Ok(Some(self.agent(agent).await?))
     }
 }
@@ -115,7 +115,7 @@ fn find_all(
     names: &[AgentId],
     creation: Option<&fleet_core::Request>,
 ) -> Result<Vec<Agent>, Status> {
-    let own = |id| state.agent(id).filter(|it| crate::is_made_by(state, creation, it.created));
+    let own = |id| state.agent(id).filter(|it| is_made_by(state, creation, it.created));
     let find = |id| own(id).map(|agent| convert::agent(state, agent));
     let missing = |id: &AgentId| from_rejection(&Rejection::AgentUnknown(id.clone()));
     collect_exactly(names.iter().map(|id| find(id).ok_or_else(|| missing(id))))
@@ -216,11 +216,11 @@ impl AgentService for Api {
         request: RestartAgentRequest,
     ) -> Result<RestartAgentResponse, Status> {
         let agent = resource::parse_agent("name", &request.name)?;
-        if request.wait_for_idle && !self.is_done(&request.request_id, &request).await? {
+        if request.wait_for_idle && !self.store.is_done(&request.request_id, &request).await? {
             self.await_idle(&agent).await?;
         }
         let operation = Operation::RestartAgent(RestartAgent { agent: agent.clone() });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         Ok(RestartAgentResponse { agent: Some(self.agent(agent).await?) })
     }
 
@@ -231,7 +231,7 @@ impl AgentService for Api {
         let agent = resource::parse_agent("name", &request.name)?;
         self.check_no_webhooks(std::slice::from_ref(&agent)).await?;
         let operation = Operation::DeleteAgent(DeleteAgent { agent });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         Ok(DeleteAgentResponse {})
     }
 
@@ -240,7 +240,7 @@ impl AgentService for Api {
         request: ListWebhooksRequest,
     ) -> Result<ListWebhooksResponse, Status> {
         let agent = resource::parse_agent("name", &request.name)?;
-        let webhooks = self.read(|state| webhooks::list(state, &agent)).await??;
+        let webhooks = self.store.read(|state| webhooks::list(state, &agent)).await??;
         Ok(ListWebhooksResponse { webhooks })
     }
 
@@ -249,7 +249,7 @@ impl AgentService for Api {
         request: ReplayWebhooksRequest,
     ) -> Result<ReplayWebhooksResponse, Status> {
         let operation = webhooks::steering(&request.name, &request.ids, WebhookStep::Replay)?;
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         Ok(ReplayWebhooksResponse {})
     }
 
@@ -258,7 +258,7 @@ impl AgentService for Api {
         request: DiscardWebhooksRequest,
     ) -> Result<DiscardWebhooksResponse, Status> {
         let operation = webhooks::steering(&request.name, &request.ids, WebhookStep::Discard)?;
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         Ok(DiscardWebhooksResponse {})
     }
 

@@ -90,16 +90,17 @@ impl Api {
         to: Option<NodeId>,
         wait_for_idle: bool,
     ) -> Result<EvictAgents, Status> {
-        let to: Option<NodeId> = self.read(|state| plan_move(state, id, to)).await??.to;
+        let to: Option<NodeId> = self.store.read(|state| plan_move(state, id, to)).await??.to;
         if let Some(to) = to {
             self.prepare_move(id, to, wait_for_idle).await?;
         }
         // Plan again, because the agent or the room may have changed during the wait.
-        self.read(|state| {
-            let eviction: Eviction = plan_move(state, id, to)?;
-            Ok(EvictAgents { agents: vec![eviction], cause: Cause::Choice })
-        })
-        .await?
+        self.store
+            .read(|state| {
+                let eviction: Eviction = plan_move(state, id, to)?;
+                Ok(EvictAgents { agents: vec![eviction], cause: Cause::Choice })
+            })
+            .await?
     }
 
     /// Asks an agent to leave its node, and returns the agent. An agent that is on the wanted
@@ -115,11 +116,11 @@ impl Api {
             name => Some(self.node_id("node", name).await?),
         };
         // Answer a retry before the checks below, because the agent may have arrived already.
-        if self.is_done(&request.request_id, &request).await? {
+        if self.store.is_done(&request.request_id, &request).await? {
             return self.agent(id).await;
         }
         let evict: EvictAgents = if request.release {
-            let generation = self.read(|state| Some(state.agent(&id)?.generation)).await?;
+            let generation = self.store.read(|state| Some(state.agent(&id)?.generation)).await?;
             let release = |generation| Eviction { agent: id.clone(), generation, to: None };
             EvictAgents {
                 agents: generation.map(release).into_iter().collect(),
@@ -128,7 +129,7 @@ impl Api {
         } else {
             self.prepare_eviction(&id, to, request.wait_for_idle).await?
         };
-        self.change(&request.request_id, &request, Operation::EvictAgents(evict)).await?;
+        self.store.change(&request.request_id, &request, Operation::EvictAgents(evict)).await?;
         self.agent(id).await
     }
 }

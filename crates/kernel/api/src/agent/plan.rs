@@ -272,7 +272,7 @@ impl Api {
         request: PlanAgentsRequest,
     ) -> Result<PlanAgentsResponse, Status> {
         check_count(&request.fleets)?;
-        self.linearize().await?;
+        self.store.linearize().await?;
         let admission = admission(request.allow_overcommit);
         let is_there = |name: &FleetName, _: &PlannedFleet| {
             self.raft.read(|state| state.fleets().contains_key(name))

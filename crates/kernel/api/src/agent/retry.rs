@@ -7,7 +7,7 @@ use fleet_proto::v1::{
 use prost::Name;
 use tonic::Status;
 
-use crate::{Api, fleet::FleetDefaults, idempotency};
+use crate::{Api, fleet::FleetDefaults, store::idempotency};
 
 impl Api {
     /// Returns the key of a call. Calls with the same meaning have the same key.

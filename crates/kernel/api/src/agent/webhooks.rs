@@ -72,7 +72,7 @@ impl Api {
             return Ok(());
         }
         let check = |state: &State| agents.iter().try_for_each(|id| state.check_no_webhooks(id));
-        self.read(check).await?.map_err(|refusal| from_rejection(&refusal))
+        self.store.read(check).await?.map_err(|refusal| from_rejection(&refusal))
     }
 
     /// Refuses a stored path that is not public with the merged configuration `config`, because

@@ -81,7 +81,7 @@ impl BackupService for Api {
         request: ClearBackupTargetRequest,
     ) -> Result<ClearBackupTargetResponse, Status> {
         let operation = Operation::SetBackupTarget(SetBackupTarget { target: None });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         Ok(ClearBackupTargetResponse {})
     }
 
@@ -89,7 +89,7 @@ impl BackupService for Api {
         &self,
         _: GetBackupStatusRequest,
     ) -> Result<GetBackupStatusResponse, Status> {
-        Ok(GetBackupStatusResponse { status: Some(self.read(show).await?) })
+        Ok(GetBackupStatusResponse { status: Some(self.store.read(show).await?) })
     }
 
     async fn start_backup(
@@ -101,7 +101,7 @@ impl BackupService for Api {
             reads_all: request.read_all,
             unwanted: Vec::new(),
         });
-        let outcome = self.change(&request.request_id, &request, operation).await?;
+        let outcome = self.store.change(&request.request_id, &request, operation).await?;
         Ok(StartBackupResponse { ticket: ticket(outcome) })
     }
 
@@ -113,13 +113,14 @@ impl BackupService for Api {
         &self,
         request: DeleteBackupsRequest,
     ) -> Result<DeleteBackupsResponse, Status> {
-        let unwanted: Vec<String> = match self.is_done(&request.request_id, &request).await? {
+        let unwanted: Vec<String> = match self.store.is_done(&request.request_id, &request).await? {
             true => Vec::new(),
             false => self.deletable(&request.backup_ids).await?,
         };
         let operation: Operation =
             Operation::RequestBackup(RequestBackup { reads_all: false, unwanted });
-        let ticket: u64 = ticket(self.change(&request.request_id, &request, operation).await?);
+        let ticket: u64 =
+            ticket(self.store.change(&request.request_id, &request, operation).await?);
         Ok(DeleteBackupsResponse { ticket })
     }
 
@@ -136,7 +137,7 @@ impl BackupService for Api {
         &self,
         _: CreateBackupRequest,
     ) -> Result<Self::CreateBackupStream, Status> {
-        self.linearize().await?;
+        self.store.linearize().await?;
         // A backup without the latest usage is better than none.
         let _ = self.meters.commit(&self.raft, &self.proposer).await;
         let taken = clock::cluster_now();
@@ -167,7 +168,7 @@ impl BackupService for Api {
         })?;
         let taken = Timestamp(taken.saturating_mul(1_000));
         let operation = Operation::NoteBackup(NoteBackup { taken });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         Ok(ConfirmBackupResponse {})
     }
 }

@@ -56,7 +56,7 @@ fn not_found(why: String) -> Status {
 
 impl Api {
     async fn backup_record(&self) -> Result<Backups, Status> {
-        self.read(|state| state.backups().cloned().unwrap_or_default()).await
+        self.store.read(|state| state.backups().cloned().unwrap_or_default()).await
     }
 
     /// Lists the snapshots, and records the losses that they show, so that `status` need not wait
@@ -167,7 +167,7 @@ impl Api {
         let read = move |restic: &Restic| repository::catalog(restic, &backup);
         let entry = with_restic(repository, read).await?.homes.remove(&agent.to_string());
         if let Some(home) = &entry
-            && self.read(|state| state.is_of_purged_fleet(&agent.fleet, home.uid)).await?
+            && self.store.read(|state| state.is_of_purged_fleet(&agent.fleet, home.uid)).await?
         {
             return Err(not_found(format!("{agent} in backup {id} belonged to a purged fleet")));
         }
@@ -234,7 +234,7 @@ impl Api {
         let id = resource::parse_agent("name", &request.name)?;
         let repository = self.repository().await?;
         let (backup_id, entry) = self.find_home(&repository, &request.backup_id, &id).await?;
-        let (agent, mut node) = self.read(|state| self.destination(state, &id)).await??;
+        let (agent, mut node) = self.store.read(|state| self.destination(state, &id)).await??;
         if let Some((most, refusal)) = self.raft.read(|it| crate::home::home_bound(it, &agent))
             && entry.bytes > most
         {

@@ -162,7 +162,7 @@ impl Api {
             let backups = state.backups().filter(|backups| backups.is_on)?;
             open_repository(&self.secrets.sealing, &backups.target)
         };
-        self.read(open).await?.ok_or_else(|| {
+        self.store.read(open).await?.ok_or_else(|| {
             let why = "backups have no target: set one with `fleet-cluster backup to LOCATION`";
             status(Code::FailedPrecondition, "NO_BACKUP_TARGET", why, &[])
         })
@@ -178,6 +178,7 @@ impl Api {
         let stated: v1::BackupTarget = request.target.clone().unwrap_or_default();
         // A cluster that has only declined backups stores a target without a location.
         let (location, target) = self
+            .store
             .read(|state| {
                 let stored = state.backups().map(|it| &it.target);
                 parse(stated, stored.filter(|it| !it.location.is_empty()))
@@ -189,6 +190,7 @@ impl Api {
 
         let code = self.secrets.sealing.code().reveal();
         let present = self
+            .store
             .read(|state| open_repository(&self.secrets.sealing, &state.backups()?.target))
             .await?;
         let known =
@@ -221,13 +223,13 @@ impl Api {
             Repository { location: target.location.clone(), credentials: Some(credentials) };
         let target = Some(BackupTarget { salt, sealed, ..target });
         let operation = Operation::SetBackupTarget(SetBackupTarget { target });
-        let is_new = !self.is_done(&request.request_id, &request).await?;
+        let is_new = !self.store.is_done(&request.request_id, &request).await?;
         let warnings = if is_new {
             self.check_target(&repository, is_present, request.allow_own_disk).await?
         } else {
             Vec::new()
         };
-        let ticket = ticket(self.change(&request.request_id, &request, operation).await?);
+        let ticket = ticket(self.store.change(&request.request_id, &request, operation).await?);
         Ok(SetBackupTargetResponse { ticket, password, warnings })
     }
 }

@@ -106,7 +106,7 @@ impl Api {
         content: &impl Name,
         operation: Operation,
     ) -> Result<u64, Status> {
-        Ok(match self.change(request_id, content, operation).await? {
+        Ok(match self.store.change(request_id, content, operation).await? {
             Outcome::Done(revision) | Outcome::Repeated(revision) => {
                 self.raft.read(|state| view::number_at(state, fleet, revision))
             }
@@ -200,7 +200,7 @@ impl ChangeService for Api {
         let new = request.agent.clone().unwrap_or_default();
         let id: AgentId = resource::parse_agent("agent.name", &new.name)?;
         let _turn = self.change_turns.of(&id.fleet).lock().await;
-        let found = self.read(|state| {
+        let found = self.store.read(|state| {
             let fleet = state.fleets().get(&id.fleet)?;
             let agent = state.agent(&id)?;
             Some((convert::fleet(state, fleet), convert::agent(state, agent)))

@@ -47,15 +47,15 @@ impl Api {
         let name = resource::parse_fleet("fleet", &request.fleet)?;
         let why = "an operator stopped it".to_owned();
         let step = ChangeStep::Stop { why, put_back: None, goes_on: true };
-        if self.is_done(&request.request_id, request).await? {
+        if self.store.is_done(&request.request_id, request).await? {
             let newest = |state: &State| {
                 let found =
                     find(state, &name, request.number, |it| newest_in(it, ChangeState::Stopped));
                 found.map(|(_, change)| change.number)
             };
-            return self.find_change(&name, self.read(newest).await??).await;
+            return self.find_change(&name, self.store.read(newest).await??).await;
         }
-        let commands = self.read(|state| {
+        let commands = self.store.read(|state| {
             let running = |it: &Rollout| request.number == 0 && it.state == ChangeState::Running;
             let (fleet, newest) =
                 find(state, &name, request.number, |it| newest_in(it, ChangeState::Running))?;
@@ -67,7 +67,8 @@ impl Api {
         let (older, newest, number) = commands.await??;
         // Stop the waiting changes together with the first one, before they can take its turn.
         let older = older.into_iter().map(|it| self.proposer.submit(Operation::SteerChange(it)));
-        let newest = self.change(&request.request_id, request, Operation::SteerChange(newest));
+        let newest =
+            self.store.change(&request.request_id, request, Operation::SteerChange(newest));
         tokio::try_join!(futures::future::try_join_all(older), newest)?;
         self.find_change(&name, number).await
     }
@@ -78,13 +79,13 @@ impl Api {
         request: &ResumeChangeRequest,
     ) -> Result<Option<v1::Change>, Status> {
         let name = resource::parse_fleet("fleet", &request.fleet)?;
-        let is_done = self.is_done(&request.request_id, request).await?;
+        let is_done = self.store.is_done(&request.request_id, request).await?;
         let meant = if is_done || request.interrupt_now {
             ChangeState::Running
         } else {
             ChangeState::Stopped
         };
-        let found = self.read(|state| {
+        let found = self.store.read(|state| {
             let (fleet, change) = find(state, &name, request.number, |it| newest_in(it, meant))?;
             Ok::<_, Status>((SteerChange::of(fleet, &change, ChangeStep::Resume), change))
         });
@@ -99,7 +100,7 @@ impl Api {
             let details: [(&str, &str); 1] = [("fleet", &request.fleet)];
             return Err(status(Code::FailedPrecondition, "CHANGE_NOT_RUNNING", why, &details));
         }
-        self.change(&request.request_id, request, Operation::SteerChange(resume)).await?;
+        self.store.change(&request.request_id, request, Operation::SteerChange(resume)).await?;
         if request.interrupt_now {
             self.observed.turns.hurry_change(&name, &change);
         }
@@ -113,14 +114,14 @@ impl Api {
     ) -> Result<UndoChangeResponse, Status> {
         let name = resource::parse_fleet("fleet", &request.fleet)?;
         if !request.validate_only
-            && let Some(revision) = self.done_at(&request.request_id, request).await?
+            && let Some(revision) = self.store.done_at(&request.request_id, request).await?
         {
             let number = self.raft.read(|state| number_at(state, &name, revision));
             let change = self.find_change(&name, number).await?;
             let undone = self.find_change(&name, change.as_ref().map_or(0, |it| it.undoes)).await?;
             return Ok(UndoChangeResponse { change, effects: Vec::new(), undone });
         }
-        let rehearsed = self.read(|state| {
+        let rehearsed = self.store.read(|state| {
             let (fleet, change) = find(state, &name, request.number, Rollouts::next_to_undo)?;
             let undo = SteerChange::of(fleet, &change, ChangeStep::Undo);
             crate::fleet::check_allowed(state, &Operation::SteerChange(undo.clone()))

@@ -328,7 +328,7 @@ impl Api {
     ) -> Result<Updated, Status> {
         let name = resource::parse_fleet("fleet.name", &fleet.name)?;
         if !options.validate_only
-            && let Some(revision) = self.done_at(options.request_id, content).await?
+            && let Some(revision) = self.store.done_at(options.request_id, content).await?
         {
             return Ok(self.raft.read(|state| self.repeated(state, &name, revision)));
         }
@@ -355,10 +355,13 @@ impl Api {
             restart: options.restart,
         };
         if let Some(pruned) = options.end_state_without {
-            return self.read(|state| self.rehearse_end_state(state, op, &bundles, pruned)).await?;
+            return self
+                .store
+                .read(|state| self.rehearse_end_state(state, op, &bundles, pruned))
+                .await?;
         }
         let (mut updated, is_change) =
-            self.read(|state| self.rehearse(state, &op, &bundles)).await??;
+            self.store.read(|state| self.rehearse(state, &op, &bundles)).await??;
         if let Some(stated) = &stated {
             self.raft.read(|state| stated.check(state, &op))?;
         }

@@ -83,7 +83,7 @@ impl Api {
         name: &FleetName,
         is_shown: impl Fn(&Rollout, bool) -> bool,
     ) -> Result<Vec<v1::Change>, Status> {
-        let found = self.read(|state| {
+        let found = self.store.read(|state| {
             let draft = state.draft(state.fleets().get(name)?);
             let latest = draft.rollouts.list.last().map(|change| change.number);
             Some(self.show_changes(state, &draft, |it| is_shown(it, Some(it.number) == latest)))

@@ -146,7 +146,7 @@ async fn pass(api: &Api, unstored: &mut Option<Operation>) -> Result<Next, Statu
         if let Due::Nothing(next) = api.raft.read(|state| due(api, state)) {
             return Ok(next);
         }
-        match api.read_to_commit(|state| due(api, state)).await? {
+        match api.store.read_to_commit(|state| due(api, state)).await? {
             Due::Order(part, known) => api.set_part(part, Some(&attempt(api, &known).await)),
             Due::Deletion(part) => api.set_part(part, None::<&SiteCertificate>),
             Due::Nothing(next) => return Ok(next),

@@ -115,13 +115,14 @@ impl Api {
 #[fleet_proto::service]
 impl DomainService for Api {
     async fn set_domain(&self, request: SetDomainRequest) -> Result<SetDomainResponse, Status> {
-        let mut domain = self.read_to_commit(|state| parse::domain(state, &request)).await??;
+        let mut domain =
+            self.store.read_to_commit(|state| parse::domain(state, &request)).await??;
         if let Some(domain) = &mut domain {
             // A request that omits the setting must not open management.
             let present = self.raft.read(|state| self.certification(state));
             if present.is_some_and(|it| it.domain.without_management) && !domain.without_management
             {
-                if !request.renew && !self.is_done(&request.request_id, &request).await? {
+                if !request.renew && !self.store.is_done(&request.request_id, &request).await? {
                     let why = "the domain has no management: add --no-management to keep it so, \
                                or run `fleet-cluster domain clear` first to open management";
                     return Err(invalid_field(
@@ -135,13 +136,13 @@ impl DomainService for Api {
             }
         }
         let set = self.set_part(SitePart::Domain, domain.as_ref());
-        self.change(&request.request_id, &request, set).await?;
+        self.store.change(&request.request_id, &request, set).await?;
         Ok(SetDomainResponse {})
     }
 
     async fn get_domain(&self, _: GetDomainRequest) -> Result<GetDomainResponse, Status> {
         let certified = self.ask_for_certificates().await;
-        self.read(|state| self.show_domain(state, &certified)).await
+        self.store.read(|state| self.show_domain(state, &certified)).await
     }
 
     async fn set_login_provider(
@@ -154,9 +155,9 @@ impl DomainService for Api {
         request.client_secret = hidden.to_string();
         let mut warnings = Vec::new();
         if let Some(provider) = &provider
-            && !self.is_done(&request.request_id, &request).await?
+            && !self.store.is_done(&request.request_id, &request).await?
         {
-            if self.read(|state| state.site(SitePart::Domain).is_none()).await? {
+            if self.store.read(|state| state.site(SitePart::Domain).is_none()).await? {
                 let why = "a login needs a domain: run `fleet-cluster domain set NAME` first";
                 return Err(status(Code::FailedPrecondition, "DOMAIN_NEEDED", why, &[]));
             }
@@ -167,7 +168,7 @@ impl DomainService for Api {
             }
         }
         let set = self.set_part(SitePart::Provider, provider.as_ref());
-        self.change(&request.request_id, &request, set).await?;
+        self.store.change(&request.request_id, &request, set).await?;
         Ok(SetLoginProviderResponse { warnings })
     }
 }

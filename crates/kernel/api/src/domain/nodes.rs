@@ -71,7 +71,7 @@ impl Api {
         let Some(Principal::Node(node)) = request.extensions().get() else {
             return Err(Status::internal("the call has not passed the gate"));
         };
-        self.linearize().await?;
+        self.store.linearize().await?;
         Ok(self.site_for(*node))
     }
 
@@ -111,7 +111,7 @@ impl SiteService for Api {
 
     async fn get_challenge(&self, _: GetChallengeRequest) -> Result<GetChallengeResponse, Status> {
         // Any node may answer, because the answer helps only the cluster's own account.
-        self.linearize().await?;
+        self.store.linearize().await?;
         let certificate_pem = self.site.challenge.lock().expect("no holder panics").clone();
         Ok(GetChallengeResponse { certificate_pem })
     }
@@ -164,7 +164,7 @@ impl SiteService for Api {
             let session = grant.session(&hash)?;
             Some((grant.clone(), LoginSession { expires: Timestamp(0), ..session.clone() }))
         };
-        if let Some((grant, ended)) = self.read(find).await? {
+        if let Some((grant, ended)) = self.store.read(find).await? {
             self.set_session("LogOut", &grant, ended).await?;
         }
         Ok(EndLoginResponse {})

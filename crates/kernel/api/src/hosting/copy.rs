@@ -197,7 +197,7 @@ impl Api {
             id.parse().map_err(|e| invalid_field("INVALID_NAME", "fleet_id", id, e))?;
         let runtimes = self.runtimes.names().filter_map(|name| self.runtimes.get(name));
         let secret_forms = runtimes.filter_map(|it| it.outline().secret_references).collect();
-        let copied = self.read(|state| {
+        let copied = self.store.read(|state| {
             check_unused(state, &name)?;
             let mut copier = Copier {
                 state,

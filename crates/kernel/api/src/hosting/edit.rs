@@ -207,7 +207,7 @@ impl Api {
         let key = resource::parse_request_id(&request.request_id)?;
         let key = key.map(|id| Idempotency { id, fingerprint });
         let known = |state: &State| Some(state.requests().get(&key.as_ref()?.id)?.fingerprint);
-        if self.read(known).await? == Some(fingerprint) {
+        if self.store.read(known).await? == Some(fingerprint) {
             return Ok(true);
         }
         let Some(Parsed { mut command, values, keys, agent }) =

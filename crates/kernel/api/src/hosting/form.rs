@@ -123,6 +123,6 @@ fn show(state: &State, id: &AgentId) -> Result<v1::BotForm, Status> {
 
 impl Api {
     pub(super) async fn form(&self, id: &AgentId) -> Result<v1::BotForm, Status> {
-        self.read(|state| show(state, id)).await?
+        self.store.read(|state| show(state, id)).await?
     }
 }

@@ -72,9 +72,10 @@ impl HostingService for Api {
     ) -> Result<v1::UndoBotEditResponse, Status> {
         let id = resource::parse_agent("name", &request.name)?;
         let _turn = self.change_turns.of(&id.fleet).lock().await;
-        if !self.is_done(&request.request_id, &request).await? {
-            let undo = self.read(|state| form::undo(state, &id, request.change_number)).await??;
-            self.change(&request.request_id, &request, Operation::SteerChange(undo)).await?;
+        if !self.store.is_done(&request.request_id, &request).await? {
+            let undo =
+                self.store.read(|state| form::undo(state, &id, request.change_number)).await??;
+            self.store.change(&request.request_id, &request, Operation::SteerChange(undo)).await?;
         }
         Ok(v1::UndoBotEditResponse { form: Some(self.form(&id).await?) })
     }
@@ -93,7 +94,7 @@ impl HostingService for Api {
         let fleet = resource::parse_fleet("name", &request.name)?;
         let message = Some(parse_notice("message", &request.message)?);
         let operation = Operation::SetSuspension(SetSuspension { fleet, message });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         Ok(v1::SuspendFleetResponse {})
     }
 
@@ -103,7 +104,7 @@ impl HostingService for Api {
     ) -> Result<v1::ResumeFleetResponse, Status> {
         let fleet = resource::parse_fleet("name", &request.name)?;
         let operation = Operation::SetSuspension(SetSuspension { fleet, message: None });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         Ok(v1::ResumeFleetResponse {})
     }
 

@@ -85,7 +85,7 @@ impl Api {
             let names = state.fleets().range((start, Bound::Unbounded)).map(|(name, _)| name);
             names.filter(is_listed).cloned().collect()
         };
-        let names = self.read(list).await?;
+        let names = self.store.read(list).await?;
         if let Some(name) = only.filter(|_| names.is_empty()) {
             return Err(from_rejection(&Rejection::FleetUnknown(name)));
         }

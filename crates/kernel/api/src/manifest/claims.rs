@@ -19,7 +19,7 @@ use fleet_types::{
 use prost::Message as _;
 use tonic::Status;
 
-use crate::Api;
+use crate::{Api, store::idempotency};
 
 /// Returns the parts for each fleet of the request.
 fn parse_parts(request: &ClaimFleetsRequest) -> Result<Vec<BTreeMap<u64, u64>>, Status> {
@@ -96,19 +96,19 @@ impl Api {
         request: ClaimFleetsRequest,
     ) -> Result<ClaimFleetsResponse, Status> {
         let wanted = parse(&request)?;
-        self.linearize().await?;
+        self.store.linearize().await?;
         let only_reads = request.compared_at.is_none();
         let bytes: usize = request.encoded_len();
         // A repeat has made a comparison of its own, and stored fingerprints lack the parts.
         let content = ClaimFleetsRequest { compared_at: None, parts: Vec::new(), ..request };
-        let first = self.done_at(&content.request_id, &content).await?;
+        let first = self.store.done_at(&content.request_id, &content).await?;
         let new_id = if first.is_none() { content.request_id.as_str() } else { "" };
         let holds_all =
             self.raft.read(|state| wanted.iter().all(|it| state.claim(&it.fleet).satisfies(it)));
         let is_needless = only_reads || holds_all && new_id.is_empty();
         if !is_needless {
             let operation = Operation::ClaimFleets(ClaimFleets { claims: wanted.clone() });
-            let key = crate::idempotency(new_id, &content)?;
+            let key = idempotency(new_id, &content)?;
             self.proposer.commit(key, bytes, Box::new(|_| Ok(operation))).await?;
         }
         // Raft announces an index after it has changed the state, so the claims may be newer.

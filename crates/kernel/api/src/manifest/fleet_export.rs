@@ -103,7 +103,10 @@ impl Api {
     }
 
     async fn read_contents(&self, fleet: &FleetName) -> Result<Contents, Status> {
-        self.read(|state| self.contents(state, fleet)).await?.map_err(|it| from_rejection(&it))
+        self.store
+            .read(|state| self.contents(state, fleet))
+            .await?
+            .map_err(|it| from_rejection(&it))
     }
 }
 

@@ -15,7 +15,7 @@ use prost::Message;
 use tonic::{Code, Status};
 
 use super::liveness::MISSED_MAX;
-use crate::{Api, idempotency};
+use crate::{Api, store::idempotency};
 
 /// Longest name of the person who states that a machine is off, in characters.
 const STATED_BY_MAX: usize = 128;
@@ -51,7 +51,7 @@ impl Api {
         }
         let node = self.node_id("name", &request.name).await?;
         // Answer a repeated call before the checks below, because the machine may be back by now.
-        if self.is_done(&request.request_id, &request).await? {
+        if self.store.is_done(&request.request_id, &request).await? {
             return Ok(self.raft.read(|state| self.show(state, node)));
         }
         let epoch = self.check_silent(node)?;

@@ -29,7 +29,7 @@ impl Api {
         let change = HoldChange::Set { lease_ms };
         let operation = Operation::HoldNode(HoldNode { node, change });
         let begun_ms = raw_ms();
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         if tokio::time::timeout(HOLD_TIMEOUT, self.held_since(node, begun_ms)).await.is_err() {
             let message = format!(
                 "node {node} has not taken a longer lease yet; if its daemon stops now, its agents are \

@@ -76,7 +76,7 @@ impl Api {
     /// Finds the node that `field` of a request names.
     pub(crate) async fn node_id(&self, field: &str, name: &str) -> Result<NodeId, Status> {
         let text = resource::parse_simple(field, "nodes", name)?;
-        let found = self.read(|state| find(state, text)).await?;
+        let found = self.store.read(|state| find(state, text)).await?;
         found.ok_or_else(|| {
             let message = format!("no node {text}; `fleet-cluster node list` shows them");
             status(Code::NotFound, "NODE_NOT_FOUND", message, &[("field", field), ("value", text)])
@@ -93,7 +93,7 @@ impl Api {
     ) -> Result<Option<Node>, Status> {
         let node = self.node_id("name", name).await?;
         let operation = Operation::SetSchedulable(SetSchedulable { node, schedulable, drain });
-        self.change(request_id, content, operation).await?;
+        self.store.change(request_id, content, operation).await?;
         Ok(self.raft.read(|state| self.show(state, node)))
     }
 
@@ -105,11 +105,11 @@ impl Api {
         role: Role,
     ) -> Result<Option<Node>, Status> {
         let node = self.node_id("name", name).await?;
-        if !self.is_done(request_id, content).await? {
+        if !self.store.is_done(request_id, content).await? {
             if role == Role::Worker {
                 self.check_term_age(self.raft.read(|state| timing(state).renew_ms))?;
             }
-            let checked = self.read(|state| match role {
+            let checked = self.store.read(|state| match role {
                 Role::Voter => voters::check_promotion(state, node),
                 Role::Worker => {
                     let mut lost = self.not_renewing(state);
@@ -122,7 +122,7 @@ impl Api {
         }
         let cause = RoleCause::Operator;
         let operation = Operation::SetRole(SetRole { node, role, cause });
-        self.change(request_id, content, operation).await?;
+        self.store.change(request_id, content, operation).await?;
         Ok(self.raft.read(|state| self.show(state, node)))
     }
 }
@@ -157,11 +157,12 @@ impl NodeService for Api {
             let invalid = |e| invalid_field("INVALID_RESOURCE_NAME", "page_token", number, e);
             number.parse().map(NodeId).map_err(invalid)
         })?;
-        self.read(|state| {
-            let nodes = state.nodes().range((start, Bound::Unbounded));
-            page.fill(nodes.filter_map(|(id, _)| self.show(state, *id)));
-        })
-        .await?;
+        self.store
+            .read(|state| {
+                let nodes = state.nodes().range((start, Bound::Unbounded));
+                page.fill(nodes.filter_map(|(id, _)| self.show(state, *id)));
+            })
+            .await?;
         let (nodes, next_page_token) = page.finish(|node| &node.name);
         Ok(ListNodesResponse { nodes, next_page_token })
     }
@@ -205,7 +206,7 @@ impl NodeService for Api {
     }
 
     async fn remove_node(&self, request: RemoveNodeRequest) -> Result<RemoveNodeResponse, Status> {
-        if self.is_done(&request.request_id, &request).await? {
+        if self.store.is_done(&request.request_id, &request).await? {
             return Ok(RemoveNodeResponse::default());
         }
         let node = self.node_id("name", &request.name).await?;
@@ -214,7 +215,7 @@ impl NodeService for Api {
             homes.extend(self.copies.newest_only_on(state, node));
             (homes, self.copies.states_only_on(state, node))
         };
-        let (homes, states) = self.read(lost).await?;
+        let (homes, states) = self.store.read(lost).await?;
         let earlier_state_count = states.as_ref().map(|states| states.len() as u64);
         let states = states.iter().flatten().take(HOMES_NAMED_MAX);
         let earlier_states = states.map(resource::agent).collect();
@@ -222,7 +223,7 @@ impl NodeService for Api {
         let homes = homes.iter().take(HOMES_NAMED_MAX).map(resource::agent).collect();
         if !request.validate_only {
             let operation = Operation::RemoveNode(RemoveNode { node });
-            self.change(&request.request_id, &request, operation).await?;
+            self.store.change(&request.request_id, &request, operation).await?;
         }
         Ok(RemoveNodeResponse { homes, home_count, earlier_states, earlier_state_count })
     }
@@ -258,7 +259,7 @@ impl NodeService for Api {
     ) -> Result<ReleaseNodeResponse, Status> {
         let node = self.node_id("name", &request.name).await?;
         let operation = Operation::HoldNode(HoldNode { node, change: HoldChange::Release });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         let node = self.raft.read(|state| self.show(state, node));
         Ok(ReleaseNodeResponse { node })
     }

@@ -57,7 +57,7 @@ fn new_id() -> u64 {
 
 impl Api {
     async fn check_replaceable(&self, id: &AgentId) -> Result<(), Status> {
-        match self.read(|state| state.agent(id).map(Agent::is_getting_home)).await? {
+        match self.store.read(|state| state.agent(id).map(Agent::is_getting_home)).await? {
             None => Err(from_rejection(&Rejection::AgentUnknown(id.clone()))),
             Some(true) => Err(from_rejection(&Rejection::HomeBeingReplaced(id.clone()))),
             Some(false) => Ok(()),
@@ -105,7 +105,7 @@ impl Api {
         request: ReplaceHomeRequest,
     ) -> Result<(), Status> {
         let agent = resource::parse_agent("name", &request.name)?;
-        if self.is_done(&request.request_id, &request).await? {
+        if self.store.is_done(&request.request_id, &request).await? {
             return Ok(());
         }
         self.check_replaceable(&agent).await?;
@@ -117,7 +117,10 @@ impl Api {
             return Ok(());
         }
         let begin = ReplaceHome { agent, id: new_id(), source, starts: false };
-        self.change(&request.request_id, &request, Operation::ReplaceHome(begin)).await.map(drop)
+        self.store
+            .change(&request.request_id, &request, Operation::ReplaceHome(begin))
+            .await
+            .map(drop)
     }
 
     /// Carries out `HomeService.UploadHome`, and returns the number of files.

@@ -225,7 +225,7 @@ fn open_replacement(agent: &Agent) -> Option<(AgentId, u64)> {
 /// Runs a task for each open replacement. The tasks end when this future is dropped.
 async fn lead(api: &Arc<Api>) {
     // An earlier leader may have committed a step that this node has not applied yet.
-    while api.linearize().await.is_err() {
+    while api.store.linearize().await.is_err() {
         sleep(POLL).await;
     }
     let all =

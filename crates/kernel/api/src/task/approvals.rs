@@ -172,7 +172,7 @@ impl Api {
         is_erasure: bool,
     ) -> Result<(), Status> {
         let mut guests: Vec<u64> = ids.iter().map(|it| self.number_for("guest", bot, it)).collect();
-        self.read(|state| guests.retain(|it| state.calls_for(*it).next().is_some())).await?;
+        self.store.read(|state| guests.retain(|it| state.calls_for(*it).next().is_some())).await?;
         if !guests.is_empty() {
             let withdraw: WithdrawCalls = WithdrawCalls { guests, is_erasure };
             self.proposer.submit(Operation::WithdrawCalls(withdraw)).await?;

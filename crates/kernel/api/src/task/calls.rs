@@ -237,7 +237,7 @@ async fn call_in_term(api: &Arc<Api>, term: u64) {
     let mut duty = api.driver.add(Rhythm::new("approved calls", &[Topic::Tasks]));
     let mut running: Jobs<TaskId> = Jobs::default();
     // An earlier leader may have committed that a call has left.
-    while api.read(|_| ()).await.is_err() {
+    while api.store.read(|_| ()).await.is_err() {
         sleep(FIRST_PAUSE).await;
     }
     loop {

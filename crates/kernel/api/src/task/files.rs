@@ -89,7 +89,7 @@ impl Api {
             _ if state.fleets().contains_key(&fleet) => Ok(()),
             _ => Err(from_rejection(&Rejection::FleetUnknown(fleet.clone()))),
         };
-        self.read(check).await??;
+        self.store.read(check).await??;
         let fleet: String = fleet.to_string();
         self.transfer().write_upload(WriteUploadRequest { fleet, upload, offset, data }).await
     }
@@ -166,7 +166,7 @@ impl Api {
             let text: Option<TaskText> = state.task_text(TextKey::Result(name.1)).cloned();
             find(state, caller, &name).map(|task| (task.clone(), text))
         };
-        let (task, text): (Task, Option<TaskText>) = self.read(read).await??;
+        let (task, text): (Task, Option<TaskText>) = self.store.read(read).await??;
         super::view::check_call_is_open(caller, &task)?;
         if task.state != TaskState::Succeeded {
             let subject: String = format!("{}/{}", name.0, name.1);

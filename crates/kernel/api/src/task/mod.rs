@@ -117,7 +117,7 @@ impl Api {
     /// Returns the fleet and the id of a task or a batch that the caller may steer.
     async fn steered(&self, caller: &Caller, name: &str) -> Result<(FleetName, TaskId), Status> {
         let name = parse_name(name)?;
-        self.read_to_commit(|state| find_all(state, caller, &name).map(drop)).await??;
+        self.store.read_to_commit(|state| find_all(state, caller, &name).map(drop)).await??;
         Ok(name)
     }
 
@@ -208,7 +208,7 @@ impl TaskService for Api {
         let show = |state: &State| {
             find(state, &caller, &name).map(|task| self.show_whole_task(state, &caller, task))
         };
-        Ok(v1::GetTaskResponse { task: Some(self.read(show).await??) })
+        Ok(v1::GetTaskResponse { task: Some(self.store.read(show).await??) })
     }
 
     async fn wait_for_task(
@@ -220,7 +220,7 @@ impl TaskService for Api {
         let stated = request.timeout.map(|it| it.try_into().unwrap_or_default());
         let limit = stated.unwrap_or(WAIT).min(WAIT_MAX);
         let mut changes = self.raft.changes();
-        self.read(|state| find(state, &caller, &name).map(drop)).await??;
+        self.store.read(|state| find(state, &caller, &name).map(drop)).await??;
         let ended = async {
             while self.raft.read(|state| state.task(name.1).is_some_and(Task::is_open)) {
                 loop {
@@ -257,7 +257,7 @@ impl TaskService for Api {
         request: v1::ListTasksRequest,
     ) -> Result<v1::ListTasksResponse, Status> {
         let mut page: v1::ListTasksResponse =
-            self.read(|state| self.page_of_tasks(state, &caller, &request)).await??;
+            self.store.read(|state| self.page_of_tasks(state, &caller, &request)).await??;
         self.add_titles(&caller, &mut page.tasks);
         Ok(page)
     }
@@ -298,7 +298,7 @@ impl TaskService for Api {
             let node = attempt.and_then(|attempt| state.nodes().get(&attempt.node));
             Ok::<_, Status>(node.map(|it| (it.id, it.name.clone(), it.address.api.clone())))
         };
-        let Some((node, node_name, address)) = self.read(find_node).await?? else {
+        let Some((node, node_name, address)) = self.store.read(find_node).await?? else {
             return Ok(v1::GetTaskLogResponse::default());
         };
         let mut client = AttemptServiceClient::new(connect_node(&self.identity, node, &address)?);
@@ -327,7 +327,7 @@ impl TaskService for Api {
     ) -> Result<v1::CancelTaskResponse, Status> {
         let (fleet, id) = self.steered(&caller, &request.name).await?;
         let cancel = Operation::CancelTasks(CancelTasks { fleet, id });
-        self.change(&request.request_id, &request, cancel).await?;
+        self.store.change(&request.request_id, &request, cancel).await?;
         Ok(v1::CancelTaskResponse {})
     }
 
@@ -337,7 +337,7 @@ impl TaskService for Api {
         request: v1::ApproveTaskRequest,
     ) -> Result<v1::ApproveTaskResponse, Status> {
         let decide: Operation = self.decision(&caller, &request.name, true).await?;
-        self.change(&request.request_id, &request, decide).await?;
+        self.store.change(&request.request_id, &request, decide).await?;
         Ok(v1::ApproveTaskResponse {})
     }
 
@@ -347,7 +347,7 @@ impl TaskService for Api {
         request: v1::DeclineTaskRequest,
     ) -> Result<v1::DeclineTaskResponse, Status> {
         let decide: Operation = self.decision(&caller, &request.name, false).await?;
-        self.change(&request.request_id, &request, decide).await?;
+        self.store.change(&request.request_id, &request, decide).await?;
         Ok(v1::DeclineTaskResponse {})
     }
 
@@ -358,7 +358,7 @@ impl TaskService for Api {
     ) -> Result<v1::RetryTaskResponse, Status> {
         let (fleet, id) = self.steered(&caller, &request.name).await?;
         let retry = Operation::RetryTasks(RetryTasks { fleet, id });
-        self.change(&request.request_id, &request, retry).await?;
+        self.store.change(&request.request_id, &request, retry).await?;
         Ok(v1::RetryTaskResponse {})
     }
 
@@ -419,7 +419,7 @@ impl TaskService for Api {
             page.fill(agents.map(|agent| self.show_recipient(state, agent)));
             Ok::<_, Status>(())
         };
-        self.read(fill).await??;
+        self.store.read(fill).await??;
         let (recipients, next_page_token) = page.finish(|recipient| &recipient.name);
         Ok(v1::ListRecipientsResponse { recipients, next_page_token })
     }

@@ -51,6 +51,7 @@ impl Api {
             return Ok(None);
         }
         let attempt: Option<u32> = self
+            .store
             .read_to_commit(|state| asking_task(state, caller, request).map(|it| it.attempts))
             .await?;
         let call: u64 = match request.request_id.as_bytes() {

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use fleet_control::auth::caller::Caller;
+use fleet_control::auth::{caller::Caller, request_ids::stored_id};
 use fleet_core::{
     Operation, Outcome, State,
     commands::{CancelTasks, RecordAccess, RetryTasks},
@@ -289,9 +289,9 @@ impl Api {
         request: &impl Name,
     ) -> Result<v1::TaskReport, Status> {
         let mut filter: Filter<'_> = Filter::parse(caller, &order)?;
-        let key: Option<RequestId> = crate::stored_id(order.request_id)?;
+        let key: Option<RequestId> = stored_id(order.request_id)?;
         let key: Option<&RequestId> = key.as_ref().filter(|_| !order.validate_only);
-        filter.first_call = self.read(|state| state.requests().get(key?).cloned()).await?;
+        filter.first_call = self.store.read(|state| state.requests().get(key?).cloned()).await?;
         if order.action == Action::Retry {
             self.await_cascades(caller).await?;
         }
@@ -302,8 +302,10 @@ impl Api {
         if order.validate_only {
             return Ok(v1::TaskReport { task_count: count(selected.len()), ..Default::default() });
         }
-        let begun: Outcome =
-            self.change(order.request_id, request, Operation::RecordAccess(RecordAccess)).await?;
+        let begun: Outcome = self
+            .store
+            .change(order.request_id, request, Operation::RecordAccess(RecordAccess))
+            .await?;
         let repeated: bool = matches!(begun, Outcome::Repeated(_));
         let mut report: v1::TaskReport = v1::TaskReport { repeated, ..Default::default() };
         for ids in selected.chunks(STEP_MAX) {

@@ -297,7 +297,7 @@ impl Api {
             }
             Ok((id, self.recipients(state, &group)?, predecessors(state, caller, request)?))
         };
-        let (id, mut agents, after) = self.read_to_commit(find).await??;
+        let (id, mut agents, after) = self.store.read_to_commit(find).await??;
         terms.after = after;
         if request.clean_workspace {
             self.check_workspaces(&fleet, &agents)?;

@@ -1,12 +1,9 @@
 //! The parts of the daemon that only voters have.
 
-use std::{
-    sync::{Arc, atomic::AtomicU64},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, bail};
-use fleet_api::{Api, shutdown::FinishedNodes};
+use fleet_api::{Api, shutdown::FinishedNodes, store::Store};
 use fleet_client::connect_node;
 use fleet_control::{
     leader::{Copies, Leader, Meters, Observed, cluster::links::Links, driver::Driver},
@@ -100,6 +97,7 @@ impl Daemon {
         fleet_runtime::spawn(name_nodes_in_log(raft.clone()));
         fleet_runtime::spawn(leader.run());
         let api = Arc::new(Api {
+            store: Store::new(raft.clone(), proposer.clone()),
             raft: raft.clone(),
             proposer: proposer.clone(),
             leases: leases.clone(),
@@ -114,7 +112,6 @@ impl Daemon {
             identity: self.identity.clone(),
             unreached: self.unreached.subscribe(),
             finished_nodes: FinishedNodes::default(),
-            settled: AtomicU64::new(0),
             change_turns: Default::default(),
             board: Default::default(),
             deliveries: Default::default(),

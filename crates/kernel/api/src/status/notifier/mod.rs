@@ -158,9 +158,9 @@ impl NotifierService for Api {
         let feed = parse_feed(&request, target.kind())?;
         let root = &self.secrets.agent_token_key;
         request.target = Some(hide_target(root, &target));
-        if !self.is_done(&request.request_id, &request).await? {
+        if !self.store.is_done(&request.request_id, &request).await? {
             let is_free =
-                self.read(|state| state.check_new_notifier(&name, fleet.as_ref())).await?;
+                self.store.read(|state| state.check_new_notifier(&name, fleet.as_ref())).await?;
             is_free.map_err(|rejection| from_rejection(&rejection))?;
             let Sealed { salt, bytes: sealed } = seal_target(&self.secrets.sealing, &target);
             let notifier = Notifier {
@@ -174,7 +174,7 @@ impl NotifierService for Api {
             };
             self.send_test(&notifier).await.inspect_err(|_| self.deliveries.forget(&name))?;
             let operation = Operation::CreateNotifier(CreateNotifier { notifier });
-            self.change(&request.request_id, &request, operation).await?;
+            self.store.change(&request.request_id, &request, operation).await?;
         }
         let show = |state: &State| state.notifiers().get(&name).map(|it| self.show_notifier(it));
         Ok(CreateNotifierResponse { notifier: self.raft.read(show) })
@@ -186,7 +186,7 @@ impl NotifierService for Api {
     ) -> Result<ListNotifiersResponse, Status> {
         let show =
             |state: &State| state.notifiers().values().map(|it| self.show_notifier(it)).collect();
-        Ok(ListNotifiersResponse { notifiers: self.read(show).await? })
+        Ok(ListNotifiersResponse { notifiers: self.store.read(show).await? })
     }
 
     async fn test_notifier(
@@ -194,7 +194,7 @@ impl NotifierService for Api {
         request: TestNotifierRequest,
     ) -> Result<TestNotifierResponse, Status> {
         let name = parse_name(&request.name)?;
-        let notifier = self.read(|state| state.notifiers().get(&name).cloned()).await?;
+        let notifier = self.store.read(|state| state.notifiers().get(&name).cloned()).await?;
         self.send_test(&notifier.ok_or_else(|| from_rejection(&Rejection::NotifierUnknown(name)))?)
             .await?;
         Ok(TestNotifierResponse {})
@@ -206,7 +206,7 @@ impl NotifierService for Api {
     ) -> Result<DeleteNotifierResponse, Status> {
         let name = parse_name(&request.name)?;
         let operation = Operation::DeleteNotifier(DeleteNotifier { name: name.clone() });
-        self.change(&request.request_id, &request, operation).await?;
+        self.store.change(&request.request_id, &request, operation).await?;
         self.deliveries.forget(&name);
         Ok(DeleteNotifierResponse {})
     }

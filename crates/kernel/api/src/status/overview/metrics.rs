@@ -274,7 +274,7 @@ impl Scrape {
 }
 
 async fn text(api: Arc<Api>, has_agents: bool) -> Result<String, Status> {
-    api.linearize().await?;
+    api.store.linearize().await?;
     let (status, agents) = api.survey(&Caller::Certificate).await;
     let write = move || {
         let scrape = Scrape(Registry::new());

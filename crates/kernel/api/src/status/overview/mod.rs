@@ -89,7 +89,7 @@ async fn survey_in_term(api: &Api, timers: Timers) {
     let delay = Duration::from_millis(timers.notify_after_ms);
     let quiet_pause = (delay / SURVEYS_PER_DELAY).clamp(UNWATCHED_PAUSE, QUIET_PAUSE);
     loop {
-        let is_confirmed = duty.wait(Box::pin(api.linearize())).await.is_ok();
+        let is_confirmed = duty.wait(Box::pin(api.store.linearize())).await.is_ok();
         let began = Instant::now();
         match duty.wait(Box::pin(api.survey(&Caller::Certificate))).await {
             (status, facts) if is_confirmed => api.board.update(status, facts),
