@@ -16,7 +16,7 @@ use fleet_proto::{
 use fleet_types::FleetName;
 use tonic::Status;
 
-use super::{Api, paging::Page};
+use super::{Api, paging::Page, store::Store};
 
 /// Lets the audit name what a call changes. The request itself may state whole definitions, and
 /// most of their fields stay as they are.
@@ -58,8 +58,19 @@ fn is_by(caller: &str, name: &str) -> bool {
     caller == name || login.is_some_and(|(grant, person)| grant == name || person == name)
 }
 
+/// Serves `AuditService`.
+pub(crate) struct Service {
+    store: Store,
+}
+
+impl Service {
+    pub(crate) fn new(api: &Api) -> Self {
+        Self { store: api.store.clone() }
+    }
+}
+
 #[fleet_proto::service]
-impl AuditService for Api {
+impl AuditService for Service {
     async fn list_audit_entries(
         &self,
         request: ListAuditEntriesRequest,

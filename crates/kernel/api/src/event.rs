@@ -13,7 +13,7 @@ use fleet_proto::{
 use fleet_types::{AgentId, FleetName, NodeId};
 use tonic::{Code, Status};
 
-use super::{Api, node::find, paging::Page};
+use super::{Api, node::find, paging::Page, store::Store};
 
 /// The events that a caller asks for. A field that is none matches all events.
 struct Filter {
@@ -72,8 +72,19 @@ fn given<'a, T>(
     if text.is_empty() { Ok(None) } else { parse(text).map(Some) }
 }
 
+/// Serves `EventService`.
+pub(crate) struct Service {
+    store: Store,
+}
+
+impl Service {
+    pub(crate) fn new(api: &Api) -> Self {
+        Self { store: api.store.clone() }
+    }
+}
+
 #[fleet_proto::service]
-impl EventService for Api {
+impl EventService for Service {
     async fn list_events(
         &self,
         caller: Caller,

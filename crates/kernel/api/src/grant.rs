@@ -2,10 +2,13 @@
 
 use std::ops::Bound;
 
-use fleet_client::GrantToken;
-use fleet_control::auth::{
-    caller::{CERTIFICATE, Caller},
-    secrets::grant_secret,
+use fleet_client::{GrantToken, Identity};
+use fleet_control::{
+    auth::{
+        caller::{CERTIFICATE, Caller},
+        secrets::grant_secret,
+    },
+    data_dir::VoterSecrets,
 };
 use fleet_core::{
     Operation, Outcome, Rejection,
@@ -23,6 +26,7 @@ use fleet_proto::{
         grant_service_server::GrantService,
     },
 };
+use fleet_raft::Node;
 use fleet_types::{
     FleetName, GrantName, Timestamp, TokenId,
     limits::{GRANT_FLEETS_MAX, GRANT_TTL_S_MAX, NOTIFIER_URL_BYTES_MAX, PROVIDER_URLS_MAX},
@@ -30,7 +34,7 @@ use fleet_types::{
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
-use super::{Api, domain::people, paging::Page};
+use super::{Api, domain::people, paging::Page, store::Store};
 
 /// Lifetime of a grant whose request names none, in seconds. It is 90 days.
 const TTL_S: u64 = 90 * 24 * 3_600;
@@ -207,8 +211,27 @@ fn parse(
     Ok(CreateGrant { grant, ttl_ms: parse_ttl_ms(request)?, renews: request.renew })
 }
 
+/// Serves `GrantService`.
+pub(crate) struct Service {
+    store: Store,
+    raft: Node,
+    secrets: VoterSecrets,
+    identity: Identity,
+}
+
+impl Service {
+    pub(crate) fn new(api: &Api) -> Self {
+        Self {
+            store: api.store.clone(),
+            raft: api.raft.clone(),
+            secrets: api.secrets.clone(),
+            identity: api.identity.clone(),
+        }
+    }
+}
+
 #[fleet_proto::service]
-impl GrantService for Api {
+impl GrantService for Service {
     async fn create_grant(
         &self,
         request: CreateGrantRequest,

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use fleet_client::Identity;
 use fleet_control::{
+    auth::pki::Authority,
+    data_dir::VoterSecrets,
     network::ports::{self, Reaction},
-    proposer::{Build, SMALL},
+    proposer::{Build, Proposer, SMALL},
 };
 use fleet_core::{
     AdmitNode, Node, NodeAddress, NodeStatus, Operation, Outcome, Rejection, Role, State,
@@ -24,7 +27,7 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use tonic::{Code, Request, Status};
 
-use super::Api;
+use super::{Api, store::Store};
 
 /// Reads an address of the node. The default port is `offset` ports after that of the API.
 fn address(field: &str, text: &str, offset: u16) -> Result<HostPort, Status> {
@@ -133,7 +136,28 @@ fn check_token(state: &State, request: &CheckJoinRequest) -> Result<(), Rejectio
     }
 }
 
-impl Api {
+/// Serves `JoinService`.
+pub(crate) struct Service {
+    store: Store,
+    raft: fleet_raft::Node,
+    proposer: Proposer,
+    secrets: VoterSecrets,
+    authority: Authority,
+    identity: Identity,
+}
+
+impl Service {
+    pub(crate) fn new(api: &Api) -> Self {
+        Self {
+            store: api.store.clone(),
+            raft: api.raft.clone(),
+            proposer: api.proposer.clone(),
+            secrets: api.secrets.clone(),
+            authority: api.authority.clone(),
+            identity: api.identity.clone(),
+        }
+    }
+
     /// Lets a voter try `addresses`; none if the voter does not answer.
     async fn check_from(&self, voter: Node, addresses: &[String]) -> Option<JoinCheck> {
         let asked = ports::ask(&self.identity, voter.id, &voter.address, addresses);
@@ -167,7 +191,7 @@ impl Api {
 }
 
 #[fleet_proto::service]
-impl JoinService for Api {
+impl JoinService for Service {
     async fn check_join(
         &self,
         request: Request<CheckJoinRequest>,

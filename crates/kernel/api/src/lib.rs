@@ -47,7 +47,7 @@ mod replacement;
 mod review;
 mod schedule;
 mod secret;
-pub mod shutdown;
+mod shutdown;
 mod status;
 pub mod store;
 mod task;
@@ -71,7 +71,11 @@ use fleet_proto::{
     host::{
         shutdown_service_server::ShutdownServiceServer, site_service_server::SiteServiceServer,
     },
-    v1::{self, manifest_service_server::ManifestServiceServer},
+    v1::{
+        self, audit_service_server::AuditServiceServer, event_service_server::EventServiceServer,
+        grant_service_server::GrantServiceServer, join_service_server::JoinServiceServer,
+        manifest_service_server::ManifestServiceServer, token_service_server::TokenServiceServer,
+    },
 };
 use fleet_raft::Node;
 use fleet_types::limits;
@@ -84,7 +88,8 @@ use crate::{
     store::Store,
 };
 
-/// Everything that the services share.
+/// Everything that the API uses. A service that needs only a few of these fields has a struct of
+/// its own, with clones of them.
 pub struct Api {
     /// Reads and changes the replicated state.
     pub store: Store,
@@ -100,8 +105,6 @@ pub struct Api {
     pub copies: Arc<Copies>,
     /// The blocked ports and wrong clocks that the leader has found.
     pub links: Arc<Links>,
-    /// The nodes whose orderly shutdown is complete.
-    pub finished_nodes: shutdown::FinishedNodes,
     /// The runtime definitions, for the sizes of port blocks and for reserved settings.
     pub runtimes: Runtimes,
     /// The certificate authority, which signs the certificates of joining nodes.
@@ -142,22 +145,38 @@ pub fn start_watching(api: &Arc<Api>, timers: fleet_runtime::Timers) {
     fleet_runtime::spawn(notifier::keep_telling(api.clone(), timers));
 }
 
+/// Gives a gRPC server the compression and the sizes of messages of the public API. An optional
+/// second argument replaces the most bytes of a request.
+///
+/// This is a macro because the generated servers share no trait for these settings.
+#[macro_export]
+macro_rules! with_limits {
+    ($server:expr) => {
+        $crate::with_limits!($server, ::fleet_types::limits::MESSAGE_BYTES_MAX)
+    };
+    ($server:expr, $bytes_max:expr) => {
+        $server
+            .accept_compressed(::tonic::codec::CompressionEncoding::Gzip)
+            .max_decoding_message_size($bytes_max)
+            .max_encoding_message_size(4 * ::fleet_types::limits::MESSAGE_BYTES_MAX)
+    };
+}
+
 /// Adds the services to a listener.
 pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
     macro_rules! add {
         ($bytes_max:expr; $($server:ident :: $name:ident),+) => {$(
-            routes.add_service(
-                v1::$server::$name::from_arc(api.clone())
-                    .accept_compressed(CompressionEncoding::Gzip)
-                    .max_decoding_message_size($bytes_max)
-                    .max_encoding_message_size(4 * limits::MESSAGE_BYTES_MAX),
-            );
+            routes.add_service(with_limits!(v1::$server::$name::from_arc(api.clone()), $bytes_max));
         )+};
     }
-    routes.add_service(ShutdownServiceServer::from_arc(api.clone()));
+    routes.add_service(ShutdownServiceServer::new(shutdown::Service::new(api)));
     routes.add_service(SiteServiceServer::from_arc(api.clone()));
     // Anybody may call this service, so its messages must be small.
-    add!(64 << 10; join_service_server::JoinServiceServer);
+    routes.add_service(with_limits!(JoinServiceServer::new(join::Service::new(api)), 64 << 10));
+    routes.add_service(with_limits!(TokenServiceServer::new(token::Service::new(api))));
+    routes.add_service(with_limits!(GrantServiceServer::new(grant::Service::new(api))));
+    routes.add_service(with_limits!(AuditServiceServer::new(audit::Service::new(api))));
+    routes.add_service(with_limits!(EventServiceServer::new(event::Service::new(api))));
     // Accept large calls here, so that a call for too many agents is refused with the number of
     // agents.
     add!(4 * limits::MESSAGE_BYTES_MAX; agent_service_server::AgentServiceServer);
@@ -165,7 +184,6 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
         limits::MESSAGE_BYTES_MAX;
         cluster_service_server::ClusterServiceServer,
         domain_service_server::DomainServiceServer,
-        event_service_server::EventServiceServer,
         node_service_server::NodeServiceServer,
         fleet_service_server::FleetServiceServer,
         home_service_server::HomeServiceServer,
@@ -173,9 +191,6 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
         change_service_server::ChangeServiceServer,
         secret_service_server::SecretServiceServer,
         backup_service_server::BackupServiceServer,
-        token_service_server::TokenServiceServer,
-        grant_service_server::GrantServiceServer,
-        audit_service_server::AuditServiceServer,
         usage_service_server::UsageServiceServer,
         task_service_server::TaskServiceServer,
         schedule_service_server::ScheduleServiceServer,

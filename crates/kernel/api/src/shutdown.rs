@@ -2,9 +2,15 @@
 //!
 //! The node's side is in `daemon/shutdown.rs`.
 
-use std::{collections::BTreeSet, sync::Mutex};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
 
-use fleet_control::proposer::{Build, SMALL};
+use fleet_control::{
+    leader::Copies,
+    proposer::{Build, Proposer, SMALL},
+};
 use fleet_core::{
     NodeStatus, Operation, Rejection, State,
     commands::ShutDownNode,
@@ -15,16 +21,17 @@ use fleet_proto::{
     error::from_rejection,
     host::{ShutDownRequest, ShutDownResponse, shutdown_service_server::ShutdownService},
 };
+use fleet_raft::Node;
 use fleet_types::{Epoch, NodeId, Principal};
 use tonic::{Request, Status};
 
-use super::Api;
+use super::{Api, store::Store};
 
 /// The nodes that shut down and wait for no agent and no HOME any more.
 ///
 /// A new leader lacks this knowledge, and learns it from the nodes that still call.
 #[derive(Default)]
-pub struct FinishedNodes(Mutex<BTreeSet<(NodeId, Epoch)>>);
+struct FinishedNodes(Mutex<BTreeSet<(NodeId, Epoch)>>);
 
 impl FinishedNodes {
     fn note(&self, node: NodeId, epoch: Epoch, is_finished: bool) {
@@ -43,7 +50,26 @@ impl FinishedNodes {
     }
 }
 
-impl Api {
+/// Serves `ShutdownService`.
+pub(crate) struct Service {
+    store: Store,
+    raft: Node,
+    proposer: Proposer,
+    copies: Arc<Copies>,
+    finished_nodes: FinishedNodes,
+}
+
+impl Service {
+    pub(crate) fn new(api: &Api) -> Self {
+        Self {
+            store: api.store.clone(),
+            raft: api.raft.clone(),
+            proposer: api.proposer.clone(),
+            copies: api.copies.clone(),
+            finished_nodes: FinishedNodes::default(),
+        }
+    }
+
     /// Closes a node and asks its agents to leave, unless both have happened. Returns the number of
     /// agents that leave later.
     async fn close_for_shutdown(&self, node: NodeId, epoch: Epoch) -> Result<usize, Status> {
@@ -70,7 +96,7 @@ impl Api {
 }
 
 #[fleet_proto::service]
-impl ShutdownService for Api {
+impl ShutdownService for Service {
     async fn shut_down(
         &self,
         request: Request<ShutDownRequest>,

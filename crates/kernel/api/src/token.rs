@@ -3,7 +3,10 @@
 use std::ops::{Bound, RangeBounds};
 
 use fleet_client::Token as Secret;
-use fleet_control::auth::secrets::join_secret;
+use fleet_control::{
+    auth::{pki::Authority, secrets::join_secret},
+    data_dir::VoterSecrets,
+};
 use fleet_core::{CreateToken, JoinToken, Operation, Outcome, RevokeToken};
 use fleet_proto::{
     convert::api as convert,
@@ -14,11 +17,12 @@ use fleet_proto::{
         RevokeTokenRequest, RevokeTokenResponse, Token, token_service_server::TokenService,
     },
 };
+use fleet_raft::Node;
 use fleet_types::TokenId;
 use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
-use super::{Api, paging::Page};
+use super::{Api, paging::Page, store::Store};
 
 /// Lifetime of a token whose request names none, in milliseconds. It is one hour.
 const TTL_MS: u64 = 3_600_000;
@@ -41,8 +45,27 @@ fn ttl_ms(request: &CreateTokenRequest) -> Result<u64, Status> {
     })
 }
 
+/// Serves `TokenService`.
+pub(crate) struct Service {
+    store: Store,
+    raft: Node,
+    secrets: VoterSecrets,
+    authority: Authority,
+}
+
+impl Service {
+    pub(crate) fn new(api: &Api) -> Self {
+        Self {
+            store: api.store.clone(),
+            raft: api.raft.clone(),
+            secrets: api.secrets.clone(),
+            authority: api.authority.clone(),
+        }
+    }
+}
+
 #[fleet_proto::service]
-impl TokenService for Api {
+impl TokenService for Service {
     async fn create_token(
         &self,
         request: CreateTokenRequest,

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, bail};
-use fleet_api::{Api, shutdown::FinishedNodes, store::Store};
+use fleet_api::{Api, store::Store};
 use fleet_client::connect_node;
 use fleet_control::{
     leader::{Copies, Leader, Meters, Observed, cluster::links::Links, driver::Driver},
@@ -111,7 +111,6 @@ impl Daemon {
             secrets,
             identity: self.identity.clone(),
             unreached: self.unreached.subscribe(),
-            finished_nodes: FinishedNodes::default(),
             change_turns: Default::default(),
             board: Default::default(),
             deliveries: Default::default(),
