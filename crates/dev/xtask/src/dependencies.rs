@@ -104,6 +104,21 @@ const TABLE: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "fleet-tasks",
+        &[
+            "fleet-api",
+            "fleet-client",
+            "fleet-control",
+            "fleet-core",
+            "fleet-definition",
+            "fleet-home",
+            "fleet-proto",
+            "fleet-raft",
+            "fleet-runtime",
+            "fleet-types",
+        ],
+    ),
+    (
         "fleet-ingress",
         &[
             "fleet-types",
@@ -130,6 +145,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-host",
             "fleet-control",
             "fleet-api",
+            "fleet-tasks",
             "fleet-ingress",
         ],
     ),

@@ -71,6 +71,7 @@ const ORDER: &[(&str, &[&str])] = &[
         "kernel/control",
         &[
             "test_records",
+            "time_zones",
             "proposer",
             "network",
             "auth",
@@ -82,6 +83,7 @@ const ORDER: &[(&str, &[&str])] = &[
             "leader",
         ],
     ),
+    ("platform/tasks", &["cron", "leader", "service", "calls", "results", "status"]),
     ("platform/ingress", &["backend", "http_api", "proxy", "models", "webhooks"]),
     ("programs/server", &["membership", "access", "inbox", "domain", "daemon", "doctor"]),
     (

@@ -56,7 +56,7 @@ fn check_code(path: &Path, text: &str, wrong: &mut Vec<String>) {
 }
 
 /// The large crates, whose many tasks would each compile tokio's task machinery again.
-const WITH_BOXED_TASKS: [&str; 7] = [
+const WITH_BOXED_TASKS: [&str; 8] = [
     "kernel/api",
     "programs/cli",
     "kernel/control",
@@ -64,6 +64,7 @@ const WITH_BOXED_TASKS: [&str; 7] = [
     "platform/ingress",
     "platform/page",
     "programs/server",
+    "platform/tasks",
 ];
 
 fn check_spawns(path: &Path, text: &str, wrong: &mut Vec<String>) {

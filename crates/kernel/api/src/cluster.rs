@@ -31,7 +31,6 @@ use super::{
         causes, clock_problems, listing, maintenance, problems, sick_nodes, voter_problems,
     },
     store::idempotency,
-    task,
 };
 
 /// Most waiting moves in a status.
@@ -179,10 +178,8 @@ impl Api {
             .chain(crate::status::held_fleets::find(state, &self.observed, caller))
             .chain(self.uncopied_problems(state, caller))
             .chain(self.waiting_problems(state, caller))
-            .chain(crate::status::guest_problems::of_results(state, caller))
             .chain(crate::status::guest_problems::of_models(state, &self.meters, caller))
-            .chain(task::overview::problems(state, &self.runtimes, caller))
-            .chain(crate::status::webhook_problems::find(state, caller))
+            .chain(self.platform.problems(state, caller))
             .chain(self.shared_bots.find(state, &self.runtimes, caller))
             .collect()
     }
@@ -212,7 +209,7 @@ impl Api {
             maintenance::advise(state, &mut problems);
         }
         let (waiting_moves, waiting_move_count) = self.waiting_moves(state, caller);
-        ClusterStatus {
+        let mut status = ClusterStatus {
             cluster_id: cluster.map(|c| c.id.to_string()).unwrap_or_default(),
             profile: cluster.map(|c| c.profile.to_string()).unwrap_or_default(),
             leader: raft.leader.map(|id| format!("nodes/{id}")).unwrap_or_default(),
@@ -234,12 +231,12 @@ impl Api {
             headroom: headroom(state).map(placement::headroom).collect(),
             imbalance_percent: placement::percent(rebalance::imbalance(state)),
             backups: is_whole.then(|| backup::show(state)),
-            task_counts: task::overview::counts(state, caller),
-            newest_tasks: task::overview::newest(state, caller),
-            next_schedules: task::overview::next_schedules(state, caller),
             waiting_moves,
             waiting_move_count,
-        }
+            ..ClusterStatus::default()
+        };
+        self.platform.add_tasks(state, caller, &mut status);
+        status
     }
 }
 

@@ -5,8 +5,7 @@
 //! with [`Store::change`]. Read `token.rs` first, which is a simple service.
 //!
 //! - `backup/`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`
-//!   and `join.rs` are the services, with `grant.rs`, `audit.rs`, `usage.rs`, `task/` and
-//!   `schedule.rs`.
+//!   and `join.rs` are the services, with `grant.rs`, `audit.rs`, and `usage.rs`.
 //! - `action.rs` collects the actions of agents from the nodes that have logged them.
 //! - `erasures.rs` remembers erased and blocked guests for the nodes of bots.
 //! - `hosting/` has the owner's form of a bot, and copies, suspends and sums up fleets.
@@ -42,17 +41,15 @@ mod key_trials;
 mod manifest;
 mod models;
 mod node;
-mod paging;
+pub mod paging;
 mod replacement;
 mod review;
-mod schedule;
 mod secret;
 mod shutdown;
-mod status;
+pub mod status;
 pub mod store;
-mod task;
 mod token;
-mod update_rule;
+pub mod update_rule;
 mod usage;
 mod wait;
 
@@ -82,7 +79,7 @@ use fleet_types::limits;
 use tokio::sync::watch;
 use tonic::{codec::CompressionEncoding, service::RoutesBuilder};
 
-pub use crate::status::remedies::remedy;
+pub use crate::agent::{features::takes_messages, logs::unmasked};
 use crate::{
     status::{notifier, overview},
     store::Store,
@@ -123,15 +120,17 @@ pub struct Api {
     /// Wakes and watches the leader's loops.
     pub driver: Arc<Driver>,
     /// The latest picture of the cluster.
-    pub board: overview::Board,
+    pub board: Arc<overview::Board>,
     /// The results of the latest notifications.
-    pub deliveries: notifier::Deliveries,
+    pub deliveries: Arc<notifier::Deliveries>,
     /// The agents whose guests are not kept apart.
     pub shared_bots: status::shared_bots::SharedBots,
     /// The schemas that the nodes have sent for the configurations of their runtimes.
     pub schemas: review::Schemas,
     /// The open challenge and the logins under way at the cluster's domain.
     pub site: domain::Memory,
+    /// The parts of the status that come from the platform.
+    pub platform: Box<dyn status::PlatformStatus>,
 }
 
 /// Starts the tasks that watch the cluster while this node leads, or hears no leader.
@@ -140,8 +139,10 @@ pub fn start_watching(api: &Arc<Api>, timers: fleet_runtime::Timers) {
     fleet_runtime::spawn(replacement::keep_carrying(api.clone()));
     fleet_runtime::spawn(domain::keep_certified(api.clone()));
     fleet_runtime::spawn(notifier::watch_majority(api.clone(), timers));
-    fleet_runtime::spawn(notifier::keep_passing_on(api.clone()));
-    fleet_runtime::spawn(task::keep_calling(api.clone()));
+}
+
+/// Starts the task that tells the notifiers of problems while this node leads.
+pub fn start_notifying(api: &Arc<Api>, timers: fleet_runtime::Timers) {
     fleet_runtime::spawn(notifier::keep_telling(api.clone(), timers));
 }
 
@@ -192,8 +193,6 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
         secret_service_server::SecretServiceServer,
         backup_service_server::BackupServiceServer,
         usage_service_server::UsageServiceServer,
-        task_service_server::TaskServiceServer,
-        schedule_service_server::ScheduleServiceServer,
         notifier_service_server::NotifierServiceServer
     );
     routes.add_service(

@@ -24,12 +24,12 @@ const SEPARATOR: char = '~';
 const PAGE_BYTES: usize = 3 << 20;
 
 /// Reads the `parent` of a list. Returns none for `fleets/-`, which stands for all fleets.
-pub(super) fn listed_fleet(parent: &str) -> Result<Option<FleetName>, Status> {
+pub fn listed_fleet(parent: &str) -> Result<Option<FleetName>, Status> {
     (parent != "fleets/-").then(|| resource::parse_fleet("parent", parent)).transpose()
 }
 
 /// The page that a caller asks for, while it is being filled.
-pub(super) struct Page<T> {
+pub struct Page<T> {
     size: usize,
     /// Name of the last record of the previous page; empty for the first page.
     after: String,
@@ -45,7 +45,7 @@ impl<T: Message> Page<T> {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for a negative size.
-    pub(super) fn new(page_size: i32, page_token: &str) -> Result<Self, Status> {
+    pub fn new(page_size: i32, page_token: &str) -> Result<Self, Status> {
         let size = usize::try_from(page_size).map_err(|_| {
             invalid_field("PAGE_SIZE_INVALID", "page_size", &page_size.to_string(), "is negative")
         })?;
@@ -63,7 +63,7 @@ impl<T: Message> Page<T> {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` when the caller's token continues another list.
-    pub(super) fn tied_to(mut self, filters: &impl Name) -> Result<Self, Status> {
+    pub fn tied_to(mut self, filters: &impl Name) -> Result<Self, Status> {
         let filters = format!("{:016x}", fingerprint(filters));
         if !self.after.is_empty() {
             let (last, stated) = self.after.split_once(SEPARATOR).unwrap_or_default();
@@ -82,7 +82,7 @@ impl<T: Message> Page<T> {
     ///
     /// # Errors
     /// The error of `parse`.
-    pub(super) fn start<K>(
+    pub fn start<K>(
         &self,
         parse: impl FnOnce(&str) -> Result<K, Status>,
     ) -> Result<Bound<K>, Status> {
@@ -93,7 +93,7 @@ impl<T: Message> Page<T> {
     }
 
     /// Adds records until the page is full.
-    pub(super) fn fill(&mut self, records: impl IntoIterator<Item = T>) {
+    pub fn fill(&mut self, records: impl IntoIterator<Item = T>) {
         for record in records {
             if self.records.len() == self.size || self.bytes >= PAGE_BYTES {
                 self.has_more = true;
@@ -105,12 +105,12 @@ impl<T: Message> Page<T> {
     }
 
     /// Returns whether a record did not fit, so that another page follows.
-    pub(super) fn has_more(&self) -> bool {
+    pub fn has_more(&self) -> bool {
         self.has_more
     }
 
     /// Returns the records and the token of the next page, which is empty after the last page.
-    pub(super) fn finish(self, name: impl FnOnce(&T) -> &str) -> (Vec<T>, String) {
+    pub fn finish(self, name: impl FnOnce(&T) -> &str) -> (Vec<T>, String) {
         let last = self.records.last().filter(|_| self.has_more).map(name);
         let token = match (last, self.filters) {
             (None, _) => String::new(),

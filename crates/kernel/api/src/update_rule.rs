@@ -16,8 +16,10 @@ use tonic::{Code, Status};
 
 /// The version of the API that a request states.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum StatedVersion {
+pub enum StatedVersion {
+    /// The request states no version.
     None,
+    /// The version of the last release.
     LastRelease,
     /// The version of this build, or a later one.
     Present,
@@ -25,7 +27,7 @@ pub(crate) enum StatedVersion {
 
 impl StatedVersion {
     /// Reads `api_version`, and refuses the versions before the last release.
-    pub(crate) fn parse(version: u32) -> Result<Self, Status> {
+    pub fn parse(version: u32) -> Result<Self, Status> {
         match version {
             0 => Ok(Self::None),
             OLDEST_API_VERSION => Ok(Self::LastRelease),
@@ -43,7 +45,7 @@ impl StatedVersion {
 
     /// Gives `new` the present values of the fields that the client cannot know, and returns their
     /// paths, which begin with `path`.
-    pub(crate) fn keep<M: Name + Default>(
+    pub fn keep<M: Name + Default>(
         self,
         path: &str,
         old: &M,
@@ -59,7 +61,7 @@ impl StatedVersion {
 }
 
 /// Refuses a request without mask and version, if it would erase the values at these paths.
-pub(crate) fn check_nothing_erased(paths: &[String]) -> Result<(), Status> {
+pub fn check_nothing_erased(paths: &[String]) -> Result<(), Status> {
     if paths.is_empty() {
         return Ok(());
     }

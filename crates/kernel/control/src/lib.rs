@@ -15,6 +15,7 @@
 //! - [`lease`]: grants leases, and notices which nodes no longer renew theirs.
 //! - [`registration`]: registers nodes, and grants their epochs.
 //! - [`leader`]: the tasks that run only on the leader.
+//! - [`time_zones`]: the names of time zones.
 //! - [`test_records`]: records for the tests of this crate and of the API.
 #![forbid(unsafe_code)]
 
@@ -28,3 +29,4 @@ pub mod proposer;
 pub mod recovery;
 pub mod registration;
 pub mod test_records;
+pub mod time_zones;

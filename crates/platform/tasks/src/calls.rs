@@ -17,7 +17,7 @@ use std::{sync::Arc, time::Duration};
 
 use fleet_client::connect_node;
 use fleet_control::{
-    auth::sealing::seal_text,
+    auth::sealing::{page_host, seal_text},
     leader::driver::{Jobs, Next, Rhythm, Topic, whenever_leading},
     proposer::SMALL,
 };
@@ -41,7 +41,7 @@ use fleet_types::{AgentId, TaskId};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
-use crate::Api;
+use crate::Tasks;
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -56,14 +56,14 @@ type Client = ModelEntryServiceClient<Channel>;
 
 /// One approved call on its way.
 struct Errand {
-    api: Arc<Api>,
+    tasks: Arc<Tasks>,
     task: Task,
     term: u64,
     /// True once the server may have got the call.
     may_have_left: bool,
 }
 
-impl Api {
+impl Tasks {
     /// Returns a client for the node of a bot that is meant to run.
     fn entry_of(&self, bot: &AgentId, term: u64) -> Option<(Client, Addressee)> {
         let (id, epoch, address) = self.raft.read(|state| {
@@ -100,7 +100,7 @@ impl Api {
 
     /// Lets the bot write to its owner about a call, once for each `topic`.
     async fn ask_owner(&self, task: &Task, topic: &str, words: &str) -> Result<(), String> {
-        let host: Option<String> = self.raft.read(|state| self.domain_host(state));
+        let host: Option<String> = self.raft.read(|state| page_host(&self.secrets.sealing, state));
         let name: String = resource::task(&task.agent.fleet, task.id);
         let request: TellOutcomeRequest = TellOutcomeRequest {
             text: guests::about_request(words, &name, host.as_deref()),
@@ -161,19 +161,19 @@ impl Api {
 
 impl Errand {
     fn is_due(&self) -> bool {
-        self.api.raft.read(|state| state.task(self.task.id).is_some_and(Task::is_approved_call))
+        self.tasks.raft.read(|state| state.task(self.task.id).is_some_and(Task::is_approved_call))
     }
 
     /// Commits a step, and returns false if the task has ended first.
     async fn record(&self, step: CallStep, text: &str) -> bool {
-        let Self { api, task, .. } = self;
+        let Self { tasks, task, .. } = self;
         let sealed: Option<Vec<u8>> =
-            (!text.is_empty()).then(|| seal_text(&api.secrets.sealing, &task.agent.fleet, text));
+            (!text.is_empty()).then(|| seal_text(&tasks.secrets.sealing, &task.agent.fleet, text));
         let advance = AdvanceCall { task: task.id, step, sealed: sealed.unwrap_or_default() };
         while self.is_due() {
             let command: Operation = Operation::AdvanceCall(advance.clone());
             let bytes: usize = SMALL + advance.sealed.len();
-            if api.proposer.commit(None, bytes, Box::new(|_| Ok(command))).await.is_ok() {
+            if tasks.proposer.commit(None, bytes, Box::new(|_| Ok(command))).await.is_ok() {
                 return true;
             }
             sleep(FIRST_PAUSE).await;
@@ -183,7 +183,7 @@ impl Errand {
 
     /// Asks the bot's node once. Returns none if the node or the server does not answer.
     async fn round(&mut self, call: &StoredCall) -> Option<MakeCallResponse> {
-        let (mut node, addressee) = self.api.entry_of(&self.task.agent, self.term)?;
+        let (mut node, addressee) = self.tasks.entry_of(&self.task.agent, self.term)?;
         let check: MakeCallRequest = MakeCallRequest {
             addressee: Some(addressee),
             agent: self.task.agent.to_string(),
@@ -208,7 +208,7 @@ impl Errand {
     }
 
     async fn run(mut self) {
-        let Some(call) = self.api.raft.read(|it| self.api.stored_call(it, &self.task)) else {
+        let Some(call) = self.tasks.raft.read(|it| self.tasks.stored_call(it, &self.task)) else {
             let step = if self.may_have_left { CallStep::Unknown } else { CallStep::Failed };
             self.record(step, "The stored call cannot be decrypted.").await;
             return;
@@ -233,20 +233,20 @@ impl Errand {
     }
 }
 
-async fn call_in_term(api: &Arc<Api>, term: u64) {
-    let mut duty = api.driver.add(Rhythm::new("approved calls", &[Topic::Tasks]));
+async fn call_in_term(tasks: &Arc<Tasks>, term: u64) {
+    let mut duty = tasks.driver.add(Rhythm::new("approved calls", &[Topic::Tasks]));
     let mut running: Jobs<TaskId> = Jobs::default();
     // An earlier leader may have committed that a call has left.
-    while api.store.read(|_| ()).await.is_err() {
+    while tasks.store.read(|_| ()).await.is_err() {
         sleep(FIRST_PAUSE).await;
     }
     loop {
         running.forget_ended();
-        api.raft.read(|state| {
+        tasks.raft.read(|state| {
             for task in state.approved_calls() {
                 let may_have_left: bool = task.attempts > 0;
                 let errand =
-                    || Errand { api: api.clone(), task: task.clone(), term, may_have_left };
+                    || Errand { tasks: tasks.clone(), task: task.clone(), term, may_have_left };
                 running.start(task.id, || errand().run());
             }
         });
@@ -255,6 +255,6 @@ async fn call_in_term(api: &Arc<Api>, term: u64) {
 }
 
 /// Has approved calls made whenever this node leads. Never returns.
-pub(crate) async fn keep_calling(api: Arc<Api>) {
-    whenever_leading(&api.raft, |term| call_in_term(&api, term)).await;
+pub(crate) async fn keep_calling(tasks: Arc<Tasks>) {
+    whenever_leading(&tasks.raft, |term| call_in_term(&tasks, term)).await;
 }

@@ -183,7 +183,7 @@ impl Times {
     }
 
     /// Returns the last time that is not after `time`.
-    pub(super) fn latest(&self, time: Timestamp) -> Option<Timestamp> {
+    pub fn latest(&self, time: Timestamp) -> Option<Timestamp> {
         timestamp(&self.cron.find_previous_occurrence(&self.local(time)?, true).ok()?)
     }
 
@@ -193,16 +193,6 @@ impl Times {
             .map(|it| it.strftime("%a %Y-%m-%d %H:%M %Z").to_string())
             .unwrap_or_default()
     }
-}
-
-/// Returns the official spelling of a time zone.
-pub fn zone_name(stated: &str) -> Option<String> {
-    TimeZone::get(stated).ok()?.iana_name().map(Into::into)
-}
-
-/// Returns the name of this machine's time zone.
-pub fn own_zone() -> String {
-    TimeZone::system().iana_name().unwrap_or("UTC").into()
 }
 
 #[cfg(test)]

@@ -5,13 +5,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use fleet_api::status::{Note, cut, takes_texts};
 use fleet_client::connect_node;
 use fleet_control::{
-    auth::{
-        caller::Caller,
-        gate::HOPS_HEADER,
-        sealing::{open_target, open_text},
-    },
+    auth::{caller::Caller, gate::HOPS_HEADER, sealing::open_text},
     leader::driver::{Jobs, whenever_leading},
 };
 use fleet_core::{
@@ -23,18 +20,14 @@ use fleet_proto::{
     convert::{api::timestamp, tell},
     error::{from_rejection, reason},
     resource,
-    v1::{self, conversation_service_client::ConversationServiceClient, notifier::Kind},
+    v1::{self, conversation_service_client::ConversationServiceClient},
 };
 use fleet_runtime::{Backoff, clock};
 use fleet_types::{AgentId, FleetName, NotifierName};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status, metadata::MetadataValue};
 
-use super::{
-    message::{Message, Note, cut},
-    telling::POLL,
-};
-use crate::Api;
+use crate::Tasks;
 
 const SAY: &str = "/fleet.v1.ConversationService/SayInConversation";
 /// The result with which a task says nothing.
@@ -44,6 +37,8 @@ const TEXT_MAX: usize = 4_000;
 const PATIENCE_MS: u64 = 3_600_000;
 /// The same for the outcome of a call, which also waits for the end of a takeover.
 const CALL_PATIENCE_MS: u64 = 23 * PATIENCE_MS;
+/// Pause between two looks at the results.
+const POLL: Duration = Duration::from_secs(1);
 const ATTEMPT_MAX: Duration = Duration::from_secs(180);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -53,17 +48,12 @@ enum Miss {
     Final(&'static str),
 }
 
-impl Api {
-    /// Returns whether a notifier takes texts, which a heartbeat and a feed do not.
-    pub(crate) fn takes_texts(&self, notifier: &Notifier) -> bool {
-        notifier.feed.is_none()
-            && open_target(&self.secrets.sealing, notifier)
-                .is_some_and(|it| it.kind() != Kind::Heartbeat)
-    }
-
+impl Tasks {
     fn notifier_for(&self, name: &NotifierName, fleet: &FleetName) -> Option<Notifier> {
         let found = self.raft.read(|state| state.notifiers().get(name).cloned());
-        found.filter(|it| it.fleet.iter().all(|own| own == fleet) && self.takes_texts(it))
+        found.filter(|it| {
+            it.fleet.iter().all(|own| own == fleet) && takes_texts(&self.secrets.sealing, it)
+        })
     }
 
     /// Reads the place for a result, and checks that the caller may write there.
@@ -151,20 +141,22 @@ impl Api {
                     text: format!("{}: {text}", task.agent),
                     life: None,
                 };
-                let message = Message { notes: vec![note], ..self.message(Vec::new(), Vec::new()) };
-                let sent = self.deliveries.send(&self.secrets.sealing, &notifier, &message).await;
-                sent.map_err(|it| Miss::Passing(it.why))?;
+                let cluster = self.raft.read(|state| state.cluster().map(|it| it.id.to_string()));
+                let keys = &self.secrets.sealing;
+                let sent =
+                    self.deliveries.send_note(keys, &notifier, cluster.unwrap_or_default(), note);
+                Box::pin(sent).await.map_err(Miss::Passing)?;
             }
         }
         Ok(Told::Sent)
     }
 }
 
-async fn finish(api: Arc<Api>, task: Task) {
+async fn finish(tasks: Arc<Tasks>, task: Task) {
     let mut backoff: Backoff = Backoff::new(POLL, PAUSE_MAX);
     let patience_ms: u64 = if task.is_call() { CALL_PATIENCE_MS } else { PATIENCE_MS };
     let told = loop {
-        match api.pass_on(&task).await {
+        match tasks.pass_on(&task).await {
             Ok(told) => break told,
             Err(Miss::Final(why)) => break Told::Failed(why.into()),
             Err(Miss::Passing(why)) if clock::cluster_now() > task.ended.plus_ms(patience_ms) => {
@@ -174,21 +166,21 @@ async fn finish(api: Arc<Api>, task: Task) {
         }
     };
     let end = Operation::EndTelling(EndTelling { task: task.id, told });
-    while api.proposer.submit(end.clone()).await.is_err() {
+    while tasks.proposer.submit(end.clone()).await.is_err() {
         sleep(POLL).await;
     }
 }
 
 /// Sends one result at a time to each bot and each notifier, so that results keep their order.
-async fn pass_on_in_term(api: &Arc<Api>, term: u64) {
+async fn pass_on_in_term(tasks: &Arc<Tasks>, term: u64) {
     let mut running: Jobs<(FleetName, String)> = Jobs::default();
     // A current board shows that this leader has applied what earlier leaders have sent.
-    while api.board.status().is_none_or(|it| it.term != term) {
+    while tasks.board.status().is_none_or(|it| it.term != term) {
         sleep(POLL).await;
     }
     loop {
         running.forget_ended();
-        api.raft.read(|state| {
+        tasks.raft.read(|state| {
             for task in state.undelivered_tasks().filter(|it| it.is_untold()) {
                 let place = match task.terms.tell.as_deref() {
                     // A chat that is taken over must not delay the outcomes for other guests.
@@ -198,7 +190,7 @@ async fn pass_on_in_term(api: &Arc<Api>, term: u64) {
                     _ => task.agent.agent.to_string(),
                 };
                 let key = (task.agent.fleet.clone(), place);
-                running.start(key, || finish(api.clone(), task.clone()));
+                running.start(key, || finish(tasks.clone(), task.clone()));
             }
         });
         sleep(POLL).await;
@@ -206,6 +198,6 @@ async fn pass_on_in_term(api: &Arc<Api>, term: u64) {
 }
 
 /// Passes results on whenever this node leads. Never returns.
-pub(crate) async fn keep_passing_on(api: Arc<Api>) {
-    whenever_leading(&api.raft, |term| pass_on_in_term(&api, term)).await;
+pub(crate) async fn keep_passing_on(tasks: Arc<Tasks>) {
+    whenever_leading(&tasks.raft, |term| pass_on_in_term(&tasks, term)).await;
 }

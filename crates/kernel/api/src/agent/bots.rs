@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use fleet_control::leader::tasks::cron::zone_name;
+use fleet_control::time_zones::zone_name;
 use fleet_core::{
     AgentSpec,
     model::{BotTools, BundleFile, ModelApi, Models, Provider, allows_model},

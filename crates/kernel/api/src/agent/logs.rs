@@ -27,7 +27,7 @@ pub(super) type Logs = Pin<Box<dyn Stream<Item = Result<TailAgentLogsResponse, S
 const LOG_GRACE: Duration = Duration::from_millis(500);
 
 /// Returns the refusal of a log that its node has not masked.
-pub(crate) fn unmasked(node: &str, why: &str) -> Status {
+pub fn unmasked(node: &str, why: &str) -> Status {
     let why: String = format!(
         "the log may show secrets, because node {node} {why}, or let a deployer read the log with \
          the command line"

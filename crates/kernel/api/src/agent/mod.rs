@@ -10,6 +10,7 @@
 //! - `environment`: refuses variables that the host sets itself.
 //! - `list`: lists agents page by page.
 //! - `explain`: explains placements.
+//! - `features`: finds the calls that an agent supports.
 //! - `moves`: moves an agent.
 //! - `logs`: forwards logs.
 //! - `webhooks`: lists, replays and discards stored webhooks.
@@ -21,6 +22,7 @@ mod create;
 mod defaults;
 mod environment;
 mod explain;
+pub(crate) mod features;
 mod heirs;
 mod list;
 pub(crate) mod logs;

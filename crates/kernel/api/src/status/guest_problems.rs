@@ -11,7 +11,6 @@ use fleet_control::{
 use fleet_core::{Agent, Desired, State};
 use fleet_definition::bots::ChannelKind;
 use fleet_proto::{
-    convert::tell,
     problems::reasons,
     providers, resource,
     v1::{ChannelStatus, Problem},
@@ -19,13 +18,10 @@ use fleet_proto::{
 use fleet_text::words::some_of;
 
 use super::{
-    notifier::{hears_calls, waits_of},
+    notifier::{hears_calls, takes_texts, waits_of},
     problems::{about, problem},
 };
 use crate::Api;
-
-/// Age of a result from which its delay is a problem, and up to which its failure is one.
-const UNDELIVERED_MS: std::ops::Range<u64> = 60_000..2 * 3_600_000;
 
 /// Fewer refusals in a row may come from guests who have blocked the bot.
 const REFUSED_CHATS_MIN: u32 = 3;
@@ -130,29 +126,6 @@ pub(crate) fn of_models(state: &State, meters: &Meters, caller: &Caller) -> Vec<
     meters.shutdown_dates().into_iter().filter_map(describe).collect()
 }
 
-/// Names the latest result of each fleet that has not reached the place in its `tell`.
-pub(crate) fn of_results(state: &State, caller: &Caller) -> Vec<Problem> {
-    let now = fleet_runtime::clock::cluster_now();
-    let mut latest = BTreeMap::new();
-    // A call whose guest has missed the outcome for good has a problem of its own.
-    let undelivered = state.undelivered_tasks().filter(|it| !it.is_call() || it.is_untold());
-    for task in undelivered.filter(|it| caller.sees(&it.agent.fleet)) {
-        let age_ms = now.0.saturating_sub(task.ended.0);
-        if age_ms < UNDELIVERED_MS.end && (age_ms >= UNDELIVERED_MS.start || !task.is_untold()) {
-            latest.insert(&task.agent.fleet, task);
-        }
-    }
-    let problems = latest.into_iter().map(|(fleet, task)| {
-        let why = if task.is_untold() { "the cluster keeps trying" } else { tell::state(task).1 };
-        let message =
-            format!("the result of task {fleet}/{} has not reached its place: {why}", task.id);
-        let action =
-            "`fleet-cluster task get` shows the result and the place; this ends after 2 hours";
-        about(resource::fleet(fleet), problem(reasons::RESULT_UNDELIVERED, message, action))
-    });
-    problems.collect()
-}
-
 impl Api {
     /// Names the bots whose guests wait for a person, and those whose calls nobody would hear.
     pub(crate) fn waiting_problems(&self, state: &State, caller: &Caller) -> Vec<Problem> {
@@ -181,10 +154,9 @@ impl Api {
                 .iter()
                 .any(|(name, it)| ChannelKind::of(name).id_names_chat && !it.me.is_empty());
             let has_notifier = || {
-                state
-                    .notifiers()
-                    .values()
-                    .any(|it| hears_calls(state, it, &id.fleet) && self.takes_texts(it))
+                state.notifiers().values().any(|it| {
+                    hears_calls(state, it, &id.fleet) && takes_texts(&self.secrets.sealing, it)
+                })
             };
             // A gateway counts its refused messages, and does not tell whose they are.
             let may_have_missed = self.observed.report_on(agent, |report| {

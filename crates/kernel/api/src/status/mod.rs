@@ -10,12 +10,12 @@
 //! - `memory_problems.rs` finds the problems about memory and swap.
 //! - `disk_problems.rs` finds the problems about the room on disks.
 //! - `held_fleets.rs` names the fleets that have reached their share of a node.
-//! - `webhook_problems.rs` finds the problems about webhooks.
 //! - `route_problems.rs` finds the problems about model routes.
 //! - `runtime_problems.rs` compares the runtime definitions of the nodes.
 //! - `shared_bots.rs` finds agents whose guests are not kept apart.
 //! - `absences.rs` finds the agents that have not served for long.
 //! - `returns.rs` remembers when agents served again after a loss.
+//! - `platform.rs` asks the crates of the platform for their problems.
 //! - `causes.rs` links problems to their causes.
 //! - `listing.rs` limits the problems in an answer.
 //! - `remedies.rs` says what to do about the things that a node lacks.
@@ -39,6 +39,7 @@ pub(crate) mod maintenance;
 pub(crate) mod memory_problems;
 pub(crate) mod notifier;
 pub(crate) mod overview;
+mod platform;
 pub(crate) mod problems;
 pub(crate) mod remedies;
 pub(crate) mod returns;
@@ -48,4 +49,11 @@ pub(crate) mod shared_bots;
 pub(crate) mod sick_nodes;
 mod uncopied;
 pub(crate) mod voter_problems;
-pub(crate) mod webhook_problems;
+
+pub use self::{
+    notifier::{Deliveries, Life, Note, cut, takes_texts},
+    overview::Board,
+    platform::PlatformStatus,
+    problems::{about, problem},
+    remedies::remedy,
+};

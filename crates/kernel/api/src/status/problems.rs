@@ -29,11 +29,13 @@ use fleet_types::{AgentId, FleetName, NodeId, NotifierName, SecretName, Timestam
 
 use super::remedies::remedy;
 
-pub(crate) fn problem(reason: &str, message: String, action: &str) -> Problem {
+/// Returns a problem without a subject. `action` tells the operator what to do.
+pub fn problem(reason: &str, message: String, action: &str) -> Problem {
     Problem { reason: reason.into(), message, action: action.into(), ..Problem::default() }
 }
 
-pub(crate) fn about(subject: String, problem: Problem) -> Problem {
+/// Gives a problem the name of the resource that it concerns.
+pub fn about(subject: String, problem: Problem) -> Problem {
     Problem { subject, ..problem }
 }
 

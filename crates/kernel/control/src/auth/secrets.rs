@@ -27,7 +27,7 @@ pub fn erasure_key(key: &[u8; 32], fleet: &fleet_types::FleetName) -> [u8; 32] {
 }
 
 /// Returns the key that encrypts a result in its HOME. `revision` is that of the attempt's start.
-pub(crate) fn result_key(key: &[u8; 32], task: u64, revision: u64) -> Vec<u8> {
+pub fn result_key(key: &[u8; 32], task: u64, revision: u64) -> Vec<u8> {
     derive(key, &format!("result of a task\0{task}\0{revision}")).to_vec()
 }
 

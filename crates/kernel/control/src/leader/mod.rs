@@ -6,8 +6,9 @@
 //! - `agents/` places and moves agents, and talks to the hosts.
 //! - `homes/` decides which nodes keep copies of the HOMEs, and makes backups.
 //! - `rollouts/` gives agents their new definitions.
-//! - `tasks/` gives tasks to agents, and fires schedules.
 //! - `hosting/` counts usage, tries models, and purges fleets.
+//!
+//! The loops of the platform start through [`Leader::start_platform`].
 //!
 //! `driver/` wakes the tasks, and notices those that hang or keep failing.
 //! Each task reads the state, calls a pure function of `fleet_core`, and proposes the result as a
@@ -21,11 +22,10 @@ pub mod driver;
 pub mod homes;
 pub mod hosting;
 mod rollouts;
-pub mod tasks;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-pub use agents::{hosts::observations::Observed, ongoing::count_moving};
+pub use agents::{hosts::observations::Observed, ongoing::count_moving, turns::Turns};
 pub use cluster::healing::Remedies;
 use fleet_client::Identity;
 use fleet_core::State;
@@ -35,6 +35,7 @@ use fleet_runtime::{Timers, task::boxed};
 use fleet_types::LeaseTiming;
 pub use homes::copies::Copies;
 pub use hosting::{
+    budgets::Budgets,
     ledger::{Ledger, Spending},
     usage::Meters,
 };
@@ -55,7 +56,7 @@ use self::{
 use crate::{data_dir::VoterSecrets, lease::table::Leases, proposer::Proposer};
 
 /// Pause before a failed step is tried again.
-const RETRY: Duration = Duration::from_millis(200);
+pub const RETRY: Duration = Duration::from_millis(200);
 /// Time for which a task collects further log entries before it reads the state. A task that woke
 /// for every entry would delay the entry that it waits for next.
 const GATHER: Duration = Duration::from_millis(5);
@@ -95,6 +96,8 @@ pub struct Leader {
     pub driver: Arc<Driver>,
     /// The tokens that the hosts have counted.
     pub meters: Arc<Meters>,
+    /// Starts the loops of the platform for a term, each with [`Leader::start`].
+    pub start_platform: fn(&Leader, &mut JoinSet<()>, u64),
 }
 
 impl Leader {
@@ -104,8 +107,13 @@ impl Leader {
         state.nodes().len() > NODES_AT_FULL_RATE
     }
 
-    fn start<F>(&self, loops: &mut JoinSet<()>, rhythm: Rhythm, run: impl FnOnce(Self, Duty) -> F)
-    where
+    /// Starts a loop, which ends with the term.
+    pub fn start<F>(
+        &self,
+        loops: &mut JoinSet<()>,
+        rhythm: Rhythm,
+        run: impl FnOnce(Self, Duty) -> F,
+    ) where
         F: Future<Output = ()> + Send + 'static,
     {
         loops.spawn(boxed(run(self.clone(), self.driver.add(rhythm))));
@@ -133,11 +141,7 @@ impl Leader {
         self.start(loops, signs::RHYTHM, signs::run);
         self.start(loops, signs::lease_port::RHYTHM, signs::lease_port::run);
         self.start(loops, agreed_time::RHYTHM, agreed_time::run);
-        self.start(loops, tasks::RHYTHM, |leader, duty| tasks::run(leader, duty, term));
-        self.start(loops, tasks::schedules::RHYTHM, tasks::schedules::run);
-        self.start(loops, tasks::preparing::RHYTHM, tasks::preparing::run);
-        self.start(loops, tasks::files::inputs::RHYTHM, tasks::files::inputs::run);
-        self.start(loops, tasks::files::RHYTHM, tasks::files::hold_results);
+        (self.start_platform)(self, loops, term);
         self.start(loops, usage::RHYTHM, usage::run);
         self.start(loops, purges::RHYTHM, purges::run);
         self.start(loops, meeting::RHYTHM, meeting::run);

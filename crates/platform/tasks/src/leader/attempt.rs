@@ -7,6 +7,11 @@ use std::{
 };
 
 use fleet_client::{STREAMS_MAX, connect_node};
+use fleet_control::{
+    auth::{sealing::seal_text, secrets::result_key},
+    leader::{Leader, RETRY},
+    proposer::{Draft, SMALL},
+};
 use fleet_core::{
     HomeMode, NodeStatus, Operation, State,
     commands::{EndAttempt, StartAttempt},
@@ -28,11 +33,6 @@ use tonic::transport::Channel;
 use super::{
     files::folder::{Content, Folder},
     prompt::Prompt,
-};
-use crate::{
-    auth::{sealing::seal_text, secrets::result_key},
-    leader::{Leader, RETRY},
-    proposer::SMALL,
 };
 
 /// Pause between two looks at the state while a call to a host is open.
@@ -145,8 +145,7 @@ impl Follower {
         let end =
             EndAttempt { result, usage, task: task.id, revision, end, sealed, is_copied, is_cut };
         // After a failure the next follower asks the host again, which still has the answer.
-        let build =
-            Box::new(move |_: &mut crate::proposer::Draft<'_>| Ok(Operation::EndAttempt(end)));
+        let build = Box::new(move |_: &mut Draft<'_>| Ok(Operation::EndAttempt(end)));
         if self.leader.proposer.commit(None, bytes, build).await.is_err() {
             sleep(RETRY).await;
         }

@@ -1,49 +1,41 @@
 //! Gives waiting tasks to ready agents.
 //!
 //! This file asks the scheduler for work. `attempt.rs` follows one attempt to its end,
-//! `prompt.rs` puts its text together, and `turns.rs` lets drains and changes wait for it.
+//! `prompt.rs` puts its text together, and `files/` moves its files.
 //! `preparing.rs` asks hosts for the other work of agents, and for current copies.
-//! `schedules.rs` submits tasks at the times that `cron.rs` computes.
+//! `schedules.rs` submits tasks at the times that [`crate::cron`] computes.
 
 mod attempt;
-pub mod cron;
 pub mod files;
-pub(super) mod preparing;
+mod preparing;
 mod prompt;
 pub mod schedules;
-mod turns;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use fleet_api::takes_messages;
 use fleet_client::sessions::keep_session;
+use fleet_control::leader::{
+    Budgets, Leader, Turns,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 use fleet_core::{
     Agent, Node, State,
     commands::StartAttempt,
-    model::{Budget, Spent, Task},
+    model::Task,
     scheduler::tasks::{Availability, find_work},
 };
 use fleet_definition::Runtimes;
 use fleet_proto::v1::agent::State as Seen;
 use fleet_runtime::clock;
-use fleet_types::{AgentId, AgentName, Day, FleetName, Group, NodeId};
+use fleet_types::{AgentId, AgentName, Group, NodeId};
 use futures::FutureExt;
 use tokio::task::JoinSet;
-pub(crate) use turns::Turns;
 
 use self::attempt::{Channels, Follower};
-use super::{
-    Leader, Meters, Spending,
-    driver::{Duty, Next, Rhythm, Topic},
-};
 
 /// Pause between two looks while tasks are open, because the hosts' reports change no record.
 const POLL: Duration = Duration::from_millis(100);
-
-/// Returns whether the runtime of an agent takes messages. An unknown runtime may.
-pub fn takes_messages(runtimes: &Runtimes, agent: &Agent) -> bool {
-    let definition = runtimes.get(&agent.spec.runtime);
-    definition.is_none_or(|it| it.conversation.as_ref().is_some_and(|it| it.message.is_some()))
-}
 
 /// Returns the names of the agents that a task for a group may go to.
 pub fn members(state: &State, runtimes: &Runtimes, group: &Group) -> Vec<AgentName> {
@@ -61,27 +53,6 @@ fn heir_of(state: &State, runtimes: &Runtimes, task: &Task) -> Option<AgentName>
     names.retain(|name| state.may_take(&id(name), task));
     keep_session(&task.terms.session, &mut names);
     names.pop()
-}
-
-/// The usage, read once for each fleet with a budget.
-#[derive(Default)]
-pub struct Budgets(BTreeMap<FleetName, (Spent, Spending)>);
-
-impl Budgets {
-    /// Returns whether the budget of an agent or of its fleet is spent, so that a task would fail.
-    pub fn is_spent(&mut self, state: &State, meters: &Meters, agent: &Agent) -> bool {
-        let fleet = &agent.id.fleet;
-        let mut is_over = |budget: Budget, agent: Option<&AgentId>| -> bool {
-            let (by_fleet, spending) = self.0.entry(fleet.clone()).or_insert_with(|| {
-                let spending: Spending =
-                    meters.ledger.spending(state, fleet, Day::of(clock::cluster_now()));
-                (spending.of(None), spending)
-            });
-            budget.used(&agent.map_or(*by_fleet, |id| spending.of(Some(id)))) >= budget.limit
-        };
-        state.fleets().get(fleet).is_some_and(|of| of.models.budgets().any(|it| is_over(it, None)))
-            || agent.wanted().budgets().any(|it| is_over(it, Some(&agent.id)))
-    }
 }
 
 /// Returns a function that tells from the hosts' reports whether an agent can begin a task.
@@ -130,12 +101,12 @@ fn claim_work(leader: &Leader, state: &State) -> Vec<(AgentId, Option<StartAttem
     running.chain(new).collect()
 }
 
-pub(super) const RHYTHM: Rhythm = Rhythm::new("attempts at tasks", &[Topic::Tasks, Topic::Agents])
+const RHYTHM: Rhythm = Rhythm::new("attempts at tasks", &[Topic::Tasks, Topic::Agents])
     .with_pause(Duration::ZERO)
     .stretched(10, Duration::from_secs(1));
 
 /// Begins and follows attempts. Never returns.
-pub(super) async fn run(leader: Leader, mut duty: Duty, term: u64) {
+async fn run(leader: Leader, mut duty: Duty, term: u64) {
     let leader = Arc::new(leader);
     let channels = Arc::new(Channels::default());
     let mut followers = JoinSet::new();
@@ -152,4 +123,13 @@ pub(super) async fn run(leader: Leader, mut duty: Duty, term: u64) {
         duty.rest(Next::poll_if(has_tasks, POLL)).await;
         while followers.try_join_next().is_some() {}
     }
+}
+
+/// Starts the loops that run while this node leads in `term`.
+pub fn start_loops(leader: &Leader, loops: &mut JoinSet<()>, term: u64) {
+    leader.start(loops, RHYTHM, |leader, duty| run(leader, duty, term));
+    leader.start(loops, schedules::RHYTHM, schedules::run);
+    leader.start(loops, preparing::RHYTHM, preparing::run);
+    leader.start(loops, files::inputs::RHYTHM, files::inputs::run);
+    leader.start(loops, files::RHYTHM, files::hold_results);
 }

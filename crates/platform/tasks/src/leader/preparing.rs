@@ -4,6 +4,10 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use fleet_control::leader::{
+    Leader,
+    driver::{Duty, Next, Rhythm},
+};
 use fleet_core::scheduler::interruption::Work;
 use fleet_proto::host::{
     ReadWorkRequest, ReadWorkResponse, SecureHomeRequest,
@@ -15,10 +19,6 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
 use super::attempt::Channels;
-use crate::leader::{
-    Leader,
-    driver::{Duty, Next, Rhythm},
-};
 
 /// Longest time for a call to a host. A longer round of a copy goes on without the call.
 const CALL_MAX: Duration = Duration::from_secs(15);
@@ -65,10 +65,10 @@ async fn make(leader: &Leader, channels: &Channels, call: Call) -> Call {
     call
 }
 
-pub(in crate::leader) const RHYTHM: Rhythm = Rhythm::new("preparation of moves and restarts", &[]);
+pub(super) const RHYTHM: Rhythm = Rhythm::new("preparation of moves and restarts", &[]);
 
 /// Makes the calls that are due, each only once at a time. Never returns.
-pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     let channels: Channels = Channels::default();
     let mut open: BTreeSet<Call> = BTreeSet::new();
     let mut calls: FuturesUnordered<_> = FuturesUnordered::new();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use fleet_control::auth::{keyring::Keyring, sealing::open_text};
 use fleet_core::{
     State,
     model::{Task, TaskState, TextKey},
@@ -14,7 +15,6 @@ use fleet_types::{
 };
 
 use super::files::{Source, folder::Content};
-use crate::auth::{keyring::Keyring, sealing::open_text};
 
 /// Most bytes of all results in one prompt. The results share this room evenly.
 const RESULTS_BYTES_MAX: usize = 256 << 10;

@@ -3,6 +3,14 @@
 use std::time::Duration;
 
 use fleet_client::sessions::keep_session;
+use fleet_control::{
+    auth::sealing::keyed_number,
+    leader::{
+        Leader,
+        driver::{Duty, FULL_PASS, Next, Rhythm, Topic},
+    },
+    proposer::SMALL,
+};
 use fleet_core::{
     Operation, State,
     commands::{FireSchedule, SubmitTasks, SweepTasks},
@@ -14,15 +22,8 @@ use fleet_types::{TaskId, Timestamp};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::{cron::Times, members};
-use crate::{
-    auth::sealing::keyed_number,
-    leader::{
-        Leader,
-        driver::{Duty, FULL_PASS, Next, Rhythm, Topic},
-    },
-    proposer::SMALL,
-};
+use super::members;
+use crate::cron::Times;
 
 /// Shortest pause between two looks at the schedules.
 const POLL: Duration = Duration::from_millis(250);
@@ -114,11 +115,10 @@ fn time_to_next(state: &State) -> Duration {
     times.map(|at| Duration::from_millis(at.0.saturating_sub(now.0))).fold(FULL_PASS, Duration::min)
 }
 
-pub(in crate::leader) const RHYTHM: Rhythm =
-    Rhythm::new("schedules", &[Topic::Records]).with_pause(POLL);
+pub(super) const RHYTHM: Rhythm = Rhythm::new("schedules", &[Topic::Records]).with_pause(POLL);
 
 /// Fires schedules and sweeps. Never returns.
-pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
+pub(super) async fn run(leader: Leader, mut duty: Duty) {
     let mut next_check: Instant = Instant::now();
     loop {
         let now = clock::cluster_now();

@@ -20,7 +20,7 @@ use serde_json::Value;
 use tonic::Status;
 
 use super::view::reads_calls;
-use crate::Api;
+use crate::Tasks;
 
 /// Most characters of the arguments in a note. The id of the request tells longer ones apart.
 const NOTED_CHARS_MAX: usize = 1_000;
@@ -32,7 +32,7 @@ fn equal_call<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
     earlier.filter(may_be_done).max_by_key(|it| it.serial)
 }
 
-impl Api {
+impl Tasks {
     /// Returns the command that approves or declines a task.
     pub(super) async fn decision(
         &self,
@@ -46,7 +46,7 @@ impl Api {
     }
 
     /// Returns the call of a task; none for another task, and once the text is gone.
-    pub(super) fn stored_call(&self, state: &State, task: &Task) -> Option<StoredCall> {
+    pub(crate) fn stored_call(&self, state: &State, task: &Task) -> Option<StoredCall> {
         let text: &TaskText =
             state.task_text(TextKey::Prompt(task.id)).filter(|_| task.is_call())?;
         open_call(&self.secrets.sealing, &text.fleet, &text.sealed)
@@ -62,7 +62,7 @@ impl Api {
     }
 
     /// Names a call, and says what has become of it, in words for the model that follow "your call of the tool".
-    pub(super) fn outcome_of(&self, state: &State, task: &Task) -> String {
+    pub(crate) fn outcome_of(&self, state: &State, task: &Task) -> String {
         let text: Option<&TaskText> = state.task_text(TextKey::Result(task.id));
         let result: String = text
             .and_then(|it| open_text(&self.secrets.sealing, &it.fleet, &it.sealed))

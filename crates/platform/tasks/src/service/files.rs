@@ -3,12 +3,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use fleet_client::task_files::{check_file, check_size};
-use fleet_control::{
-    auth::{
-        caller::Caller,
-        sealing::{keyed_number, open_text},
-    },
-    leader::tasks::files::{Source, Transfer},
+use fleet_control::auth::{
+    caller::Caller,
+    sealing::{keyed_number, open_text},
 };
 use fleet_core::{
     Rejection, State, TaskRejection,
@@ -29,7 +26,10 @@ use prost::Message;
 use tonic::{Code, Status};
 
 use super::{parse_name, view::find};
-use crate::Api;
+use crate::{
+    Tasks,
+    leader::files::{Source, Transfer},
+};
 
 /// Longest id of an upload, in bytes.
 const UPLOAD_ID_BYTES_MAX: usize = 64;
@@ -49,7 +49,7 @@ pub(super) fn parse_keep(stated: Option<prost_types::Duration>) -> Result<u64, S
     Ok(seconds * 1_000)
 }
 
-impl Api {
+impl Tasks {
     fn transfer(&self) -> Transfer {
         let key: [u8; 32] = self.secrets.agent_token_key;
         Transfer::new(self.raft.clone(), self.identity.clone(), self.copies.clone(), key)

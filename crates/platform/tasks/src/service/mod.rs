@@ -1,16 +1,15 @@
 //! `fleet.v1.TaskService`.
 //!
-//! `submit.rs` stores tasks, `view.rs` shows them to callers, and `overview.rs` to the status.
-//! `approvals.rs` stores and decides the held tasks, and `calls.rs` has approved calls made.
+//! `submit.rs` stores tasks, and `view.rs` shows them to callers. `approvals.rs` stores and decides
+//! the held tasks. `schedule.rs` is `fleet.v1.ScheduleService`.
 
 mod approvals;
-mod calls;
 mod files;
-pub(super) mod overview;
 mod queue;
 mod replay;
+mod schedule;
 mod steer;
-pub(super) mod submit;
+mod submit;
 mod title;
 mod view;
 
@@ -20,11 +19,9 @@ use std::{
     time::Duration,
 };
 
+use fleet_api::{paging::Page, takes_messages, unmasked};
 use fleet_client::connect_node;
-use fleet_control::{
-    auth::caller::Caller,
-    leader::tasks::{Budgets, takes_messages},
-};
+use fleet_control::{auth::caller::Caller, leader::Budgets};
 use fleet_core::{
     Agent, Key, Lifecycle, Operation, Rejection, State,
     commands::{CancelTasks, RetryTasks},
@@ -41,9 +38,8 @@ use fleet_types::{AgentId, FleetName, Group, TaskId};
 use tokio::sync::broadcast::error::RecvError;
 use tonic::{Code, Status};
 
-pub(crate) use self::calls::keep_calling;
 use self::view::{find, find_all, sees};
-use super::{Api, paging::Page};
+use crate::Tasks;
 
 /// Time for which `WaitForTask` waits unless the caller states one, and the longest such time.
 const WAIT: Duration = Duration::from_secs(30);
@@ -64,14 +60,14 @@ struct Scope {
 }
 
 /// Parses the `parent` of a list; none stands for all fleets.
-pub(super) fn parse_parent(parent: &str) -> Result<Option<FleetName>, Status> {
+fn parse_parent(parent: &str) -> Result<Option<FleetName>, Status> {
     (!matches!(parent, "" | "fleets/-"))
         .then(|| resource::parse_fleet("parent", parent))
         .transpose()
 }
 
 /// Refuses a list of a fleet that does not exist, because the list would look empty.
-pub(super) fn check_fleet(state: &State, fleet: Option<&FleetName>) -> Result<(), Status> {
+fn check_fleet(state: &State, fleet: Option<&FleetName>) -> Result<(), Status> {
     let is_known = |it| state.fleets().contains_key(it) || state.task_counts().contains_key(it);
     match fleet.filter(|fleet| !is_known(*fleet)) {
         Some(unknown) => Err(from_rejection(&Rejection::FleetUnknown(unknown.clone()))),
@@ -113,7 +109,7 @@ impl Scope {
     }
 }
 
-impl Api {
+impl Tasks {
     /// Returns the fleet and the id of a task or a batch that the caller may steer.
     async fn steered(&self, caller: &Caller, name: &str) -> Result<(FleetName, TaskId), Status> {
         let name = parse_name(name)?;
@@ -176,7 +172,7 @@ impl Api {
     }
 
     fn show_recipient(&self, state: &State, agent: &Agent) -> v1::Recipient {
-        let condition = self.condition(state, agent);
+        let condition = self.observed.condition(state, agent, &self.leases, &self.meters);
         v1::Recipient {
             name: resource::agent(&agent.id),
             description: agent.wanted().description.to_string(),
@@ -190,7 +186,7 @@ impl Api {
 }
 
 #[fleet_proto::service]
-impl TaskService for Api {
+impl TaskService for Tasks {
     async fn submit_task(
         &self,
         caller: Caller,
@@ -312,7 +308,7 @@ impl TaskService for Api {
         if is_restricted && !part.get_ref().is_masked {
             let why: &str = "has no masked form of it, as under release 0.7.0: run the task again on \
                              an upgraded node";
-            return Err(crate::agent::logs::unmasked(node_name.as_str(), why));
+            return Err(unmasked(node_name.as_str(), why));
         }
         Ok(v1::GetTaskLogResponse {
             data: part.into_inner().data,

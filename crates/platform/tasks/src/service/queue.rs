@@ -8,7 +8,7 @@ use fleet_runtime::clock;
 use fleet_types::{AgentId, Group, limits::TASK_PRIORITY_MAX};
 use tonic::Status;
 
-use crate::Api;
+use crate::Tasks;
 
 /// Number of members that are read to explain a wait, because a list explains many tasks.
 const EXPLAINED_MAX: usize = 16;
@@ -40,7 +40,7 @@ pub(super) fn is_paused(state: &State, agent: &Agent) -> bool {
     paused_until(state, agent, clock::cluster_now()).is_some()
 }
 
-impl Api {
+impl Tasks {
     pub(super) fn is_in_chat(&self, agent: &Agent) -> bool {
         self.observed.report_on(agent, |said| said.is_in_chat) == Some(true)
     }

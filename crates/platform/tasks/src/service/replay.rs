@@ -13,7 +13,7 @@ use fleet_core::{
 use fleet_proto::{resource::MADE_UP_KEY, v1::SubmitTaskRequest};
 use fleet_types::TaskId;
 
-use crate::Api;
+use crate::Tasks;
 
 /// Returns the running task of an agent that submits a task without a key of its own.
 pub(super) fn asking_task<'a>(
@@ -40,7 +40,7 @@ pub(super) fn is_replayed(state: &State, id: TaskId) -> bool {
     state.task(id).and_then(is_older).unwrap_or(false)
 }
 
-impl Api {
+impl Tasks {
     /// Returns the question of a request; none if the request is no agent's question.
     pub(super) async fn question(
         &self,

@@ -2,14 +2,15 @@
 
 use std::ops::Bound;
 
+use fleet_api::{
+    paging::Page,
+    store::idempotency,
+    update_rule::{StatedVersion, check_nothing_erased},
+};
 use fleet_control::{
     auth::{
         caller::Caller,
         sealing::{keyed_number, open_text, seal_text},
-    },
-    leader::tasks::{
-        cron::{Times, check_new, invalid_line, warnings},
-        schedules::task_of,
     },
     proposer::SMALL,
 };
@@ -30,16 +31,13 @@ use fleet_types::{Timestamp, limits::SCHEDULE_TEXT_BYTES_MAX};
 use tonic::Status;
 
 use super::{
-    Api,
-    paging::Page,
-    task::{
-        check_fleet, parse_parent,
-        submit::{check_attempts, check_session, check_text, parse_group, parse_time},
-    },
+    check_fleet, parse_parent,
+    submit::{check_attempts, check_session, check_text, parse_group, parse_time},
 };
 use crate::{
-    store::idempotency,
-    update_rule::{StatedVersion, check_nothing_erased},
+    Tasks,
+    cron::{Times, check_new, invalid_line, warnings},
+    leader::schedules::task_of,
 };
 
 /// Longest delay with which a missed time fires, unless the owner states one, in milliseconds.
@@ -69,7 +67,7 @@ fn as_stated(stored: &Schedule) -> v1::Schedule {
     shown
 }
 
-impl Api {
+impl Tasks {
     fn parse_schedule(
         &self,
         caller: &Caller,
@@ -109,7 +107,7 @@ impl Api {
 }
 
 #[fleet_proto::service]
-impl ScheduleService for Api {
+impl ScheduleService for Tasks {
     async fn set_schedule(
         &self,
         caller: Caller,

@@ -26,7 +26,7 @@ use super::{
     Scope, parse_name,
     view::{find_all, sees},
 };
-use crate::Api;
+use crate::Tasks;
 
 /// Most tasks that one read looks at, because apply waits for the read.
 const READ_MAX: usize = 2_000;
@@ -213,7 +213,7 @@ fn chain_of(mut chain: BTreeSet<TaskId>, all: &[Candidate]) -> BTreeSet<TaskId> 
     chain
 }
 
-impl Api {
+impl Tasks {
     /// Waits until failures have reached their dependents, so that a retry selects whole chains.
     async fn await_cascades(&self, caller: &Caller) -> Result<(), Status> {
         let ended = async {

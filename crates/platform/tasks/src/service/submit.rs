@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use fleet_api::takes_messages;
 use fleet_client::sessions::keep_session;
 use fleet_control::{
     auth::{
         caller::Caller,
         sealing::{keyed_number, seal_text},
     },
-    leader::tasks::{members, takes_messages},
     proposer::SMALL,
 };
 use fleet_core::{
@@ -33,14 +33,14 @@ use tonic::{Code, Status};
 
 use super::view::{check_call_is_open, find_all, is_confined};
 use super::{replay, title};
-use crate::Api;
+use crate::{Tasks, leader::members};
 
 /// Longest name of a conversation, in bytes.
 const SESSION_BYTES_MAX: usize = 64;
 /// Number of the tasks of a batch that run at the same time, unless the caller states a number.
 const AT_ONCE: u32 = 10;
 
-pub(crate) fn parse_group(field: &str, fleet: &FleetName, name: &str) -> Result<Group, Status> {
+pub(super) fn parse_group(field: &str, fleet: &FleetName, name: &str) -> Result<Group, Status> {
     // Responses name an agent by its resource name, and the command line as FLEET/AGENT.
     let prefixes: [String; 2] = [format!("fleets/{fleet}/agents/"), format!("{fleet}/")];
     let own: &str = prefixes.iter().find_map(|it| name.strip_prefix(it.as_str())).unwrap_or(name);
@@ -54,7 +54,7 @@ pub(crate) fn parse_group(field: &str, fleet: &FleetName, name: &str) -> Result<
 }
 
 /// Checks a prompt. The refusal does not repeat the prompt.
-pub(crate) fn check_text(field: &str, text: &str, bytes_max: usize) -> Result<(), Status> {
+pub(super) fn check_text(field: &str, text: &str, bytes_max: usize) -> Result<(), Status> {
     if text.trim().is_empty() {
         return Err(invalid_field("MESSAGE_EMPTY", field, "", "the prompt is empty"));
     }
@@ -69,7 +69,7 @@ pub(crate) fn check_text(field: &str, text: &str, bytes_max: usize) -> Result<()
     Ok(())
 }
 
-pub(crate) fn check_attempts(field: &str, count: u32) -> Result<(), Status> {
+pub(super) fn check_attempts(field: &str, count: u32) -> Result<(), Status> {
     if count <= TASK_ATTEMPTS_MAX {
         return Ok(());
     }
@@ -77,7 +77,7 @@ pub(crate) fn check_attempts(field: &str, count: u32) -> Result<(), Status> {
     Err(invalid_field("LIMIT_REACHED", field, &count.to_string(), why))
 }
 
-pub(crate) fn check_session(field: &str, name: &str) -> Result<(), Status> {
+pub(super) fn check_session(field: &str, name: &str) -> Result<(), Status> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_:.".contains(c);
     if name.len() <= SESSION_BYTES_MAX && name.chars().all(is_allowed) {
         return Ok(());
@@ -100,7 +100,7 @@ fn namespace_of(state: &State, caller: &Caller) -> String {
 }
 
 /// Returns a duration from `seconds_min` to a week in milliseconds; none if the caller states none.
-pub(crate) fn parse_time(
+pub(super) fn parse_time(
     field: &str,
     stated: Option<prost_types::Duration>,
     seconds_min: u64,
@@ -146,9 +146,9 @@ fn predecessors(
     Ok(ids)
 }
 
-impl Api {
+impl Tasks {
     /// Returns the agents of a group that take tasks, of which there must be one.
-    pub(crate) fn recipients(
+    pub(super) fn recipients(
         &self,
         state: &State,
         group: &Group,

@@ -10,7 +10,7 @@ use fleet_types::{TaskId, letters::steers_terminal, limits::TASK_TITLE_BYTES_MAX
 use tonic::Status;
 
 use super::{parse_name, view::reads_texts};
-use crate::Api;
+use crate::Tasks;
 
 /// Most characters of a prompt that become a title.
 const EXCERPT_CHARS: usize = 60;
@@ -39,7 +39,7 @@ pub(super) fn of_prompt(prompt: &str) -> String {
     }
 }
 
-impl Api {
+impl Tasks {
     /// Gives each task without a title the beginning of its prompt, if the caller may read prompts.
     ///
     /// Decrypts outside the lock of the state, because the prompts of a page may have 64 MiB.

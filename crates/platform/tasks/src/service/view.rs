@@ -2,7 +2,7 @@
 
 use fleet_control::{
     auth::{caller::Caller, sealing::open_text},
-    leader::tasks::Budgets,
+    leader::Budgets,
 };
 use fleet_core::{
     Desired, Obstacle, Rejection, State, TaskRejection,
@@ -18,7 +18,7 @@ use fleet_types::{FleetName, TaskId};
 use tonic::{Code, Status};
 
 use super::queue;
-use crate::Api;
+use crate::Tasks;
 
 /// Returns whether a caller reaches only the tasks that it has submitted.
 pub(super) fn is_confined(caller: &Caller) -> bool {
@@ -77,7 +77,7 @@ pub(super) fn find<'a>(
     })
 }
 
-impl Api {
+impl Tasks {
     /// Returns the thing that a waiting task waits for, in words.
     fn waits_for(&self, state: &State, task: &Task, budgets: &mut Budgets) -> String {
         let Some(agent) = queue::awaited_agent(state, task) else { return String::new() };

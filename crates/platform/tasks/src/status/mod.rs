@@ -1,8 +1,14 @@
-//! The parts of the cluster's status that concern tasks and schedules.
+//! The parts of the cluster's status that concern tasks, schedules and stored webhooks.
+
+pub mod webhooks;
 
 use std::collections::BTreeMap;
 
-use fleet_control::{auth::caller::Caller, leader::tasks::takes_messages};
+use fleet_api::{
+    status::{about, problem},
+    takes_messages,
+};
+use fleet_control::auth::caller::Caller;
 use fleet_core::{
     Agent, Desired, State,
     model::{Schedule, ScheduleKey, Streak, Task, TaskState, Told},
@@ -16,8 +22,6 @@ use fleet_proto::{
 };
 use fleet_runtime::clock;
 use fleet_types::{FleetName, Group, TaskId, Timestamp};
-
-use crate::status::problems::{about, problem};
 
 /// Number of tasks in the status.
 const NEWEST: usize = 20;
@@ -38,19 +42,28 @@ const LONG_WAIT_MS: u64 = 3_600 * 1_000;
 const CALL_WAIT_MS: u64 = 300 * 1_000;
 /// Number of the oldest waiting tasks that the status examines in each queue.
 const EXAMINED_MAX: usize = 8;
+/// Age of a result from which its delay is a problem, and up to which its failure is one.
+const UNDELIVERED_MS: std::ops::Range<u64> = 60_000..2 * 3_600_000;
 
-pub(crate) fn counts(state: &State, caller: &Caller) -> BTreeMap<String, v1::TaskCounts> {
+/// Fills the fields of a status about the tasks and the schedules that a caller sees.
+pub fn add_tasks(state: &State, caller: &Caller, status: &mut v1::ClusterStatus) {
+    status.task_counts = counts(state, caller);
+    status.newest_tasks = newest(state, caller);
+    status.next_schedules = next_schedules(state, caller);
+}
+
+fn counts(state: &State, caller: &Caller) -> BTreeMap<String, v1::TaskCounts> {
     let seen = state.task_counts().iter().filter(|(fleet, _)| caller.sees(fleet));
     seen.map(|(fleet, counts)| (fleet.to_string(), convert::task_counts(counts))).collect()
 }
 
-pub(crate) fn newest(state: &State, caller: &Caller) -> Vec<v1::Task> {
+fn newest(state: &State, caller: &Caller) -> Vec<v1::Task> {
     let tasks = state.tasks_before(u64::MAX).take(SEARCHED_MAX);
     let seen = tasks.filter(|task| caller.sees(&task.agent.fleet));
     seen.take(NEWEST).map(|task| convert::task(state, task)).collect()
 }
 
-pub(crate) fn next_schedules(state: &State, caller: &Caller) -> Vec<v1::Schedule> {
+fn next_schedules(state: &State, caller: &Caller) -> Vec<v1::Schedule> {
     let seen = state.schedules().iter().filter(|((fleet, _), _)| caller.sees(fleet));
     let mut schedules: Vec<_> = seen.map(|(_, schedule)| schedule).collect();
     schedules.sort_by_key(|schedule| (schedule.next.is_none(), schedule.next));
@@ -295,7 +308,7 @@ fn of_scheduled_task(state: &State, schedule: &Schedule, now: Timestamp) -> Opti
 }
 
 /// Returns the problems with the tasks and the schedules that a caller sees.
-pub(crate) fn problems(state: &State, runtimes: &Runtimes, caller: &Caller) -> Vec<Problem> {
+pub fn problems(state: &State, runtimes: &Runtimes, caller: &Caller) -> Vec<Problem> {
     let now: Timestamp = clock::cluster_now();
     // The tasks of a deleted fleet stay until they expire.
     let is_shown = |fleet: &FleetName| caller.sees(fleet) && state.fleets().contains_key(fleet);
@@ -321,4 +334,27 @@ pub(crate) fn problems(state: &State, runtimes: &Runtimes, caller: &Caller) -> V
         }
     }
     found
+}
+
+/// Names the latest result of each fleet that has not reached the place in its `tell`.
+pub fn undelivered_results(state: &State, caller: &Caller) -> Vec<Problem> {
+    let now = clock::cluster_now();
+    let mut latest = BTreeMap::new();
+    // A call whose guest has missed the outcome for good has a problem of its own.
+    let undelivered = state.undelivered_tasks().filter(|it| !it.is_call() || it.is_untold());
+    for task in undelivered.filter(|it| caller.sees(&it.agent.fleet)) {
+        let age_ms = now.0.saturating_sub(task.ended.0);
+        if age_ms < UNDELIVERED_MS.end && (age_ms >= UNDELIVERED_MS.start || !task.is_untold()) {
+            latest.insert(&task.agent.fleet, task);
+        }
+    }
+    let problems = latest.into_iter().map(|(fleet, task)| {
+        let why = if task.is_untold() { "the cluster keeps trying" } else { tell::state(task).1 };
+        let message =
+            format!("the result of task {fleet}/{} has not reached its place: {why}", task.id);
+        let action =
+            "`fleet-cluster task get` shows the result and the place; this ends after 2 hours";
+        about(resource::fleet(fleet), problem(reasons::RESULT_UNDELIVERED, message, action))
+    });
+    problems.collect()
 }

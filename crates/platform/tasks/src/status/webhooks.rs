@@ -1,5 +1,6 @@
 //! Finds the agents whose webhooks fail, wait or are kept.
 
+use fleet_api::status::problem;
 use fleet_control::auth::caller::Caller;
 use fleet_core::{
     Desired, State,
@@ -11,8 +12,6 @@ use fleet_types::{
     AgentId, Timestamp,
     limits::{AGENT_WEBHOOKS_MAX, SENDER_WEBHOOKS_BYTES_MAX, WEBHOOK_BYTES_MIN},
 };
-
-use super::problems::problem;
 
 /// Number of failures without a success from which on an agent's webhooks keep failing.
 const IN_A_ROW_MIN: u64 = 3;
@@ -85,7 +84,7 @@ fn kept(state: &State, id: &AgentId) -> Option<Problem> {
 }
 
 /// Returns the problems of the agents that a caller sees.
-pub(crate) fn find(state: &State, caller: &Caller) -> Vec<Problem> {
+pub fn problems(state: &State, caller: &Caller) -> Vec<Problem> {
     let now: Timestamp = clock::cluster_now();
     let mut found: Vec<Problem> = Vec::new();
     for (id, counts) in state.webhook_counts().iter().filter(|(id, _)| caller.sees(&id.fleet)) {

@@ -60,7 +60,7 @@ impl Embedded {
 
     /// Returns the state and the keys of a voter, for single steps of a replacement of the key.
     pub fn key_replacement(&self) -> Option<Replacement<'_>> {
-        let VoterServices { raft, proposer, api } = self.voter.as_ref()?;
+        let VoterServices { raft, proposer, api, .. } = self.voter.as_ref()?;
         Some(Replacement { raft, proposer, identity: &api.identity, keyring: &api.secrets.sealing })
     }
 

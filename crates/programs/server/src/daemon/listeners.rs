@@ -181,8 +181,9 @@ impl Daemon {
         self.listen_for_peers(peer, voter, &services, leases).await?;
         let mut api: RoutesBuilder = std::mem::take(&mut services.api);
         api.add_service(ActionLogServiceServer::from_arc(entry.clone()));
-        let queues: Option<Arc<inbox::Service>> =
-            voter.map(|voter| Arc::new(inbox::Service::new(voter.api.clone(), routes.clone())));
+        let queues: Option<Arc<inbox::Service>> = voter.map(|voter| {
+            Arc::new(inbox::Service::new(voter.api.clone(), voter.tasks.clone(), routes.clone()))
+        });
         if let Some((voter, queues)) = voter.zip(queues.clone()) {
             api.add_service(InboxServiceServer::from_arc(queues));
             let courier: inbox::Courier =
@@ -268,6 +269,7 @@ impl Daemon {
         let leader = Arc::new(LeaderLink::new(forwarder.clone(), of_voter));
         if let Some(voter) = voter {
             fleet_api::add_services(&mut api, &voter.api);
+            voter.tasks.add_services(&mut api);
             api.add_service(LeaderServiceServer::from_arc(leader.clone()));
             let proving = leader.clone().stay_current(services.confirmed.clone());
             fleet_runtime::spawn(self.stop.clone().run_until_cancelled_owned(proving));

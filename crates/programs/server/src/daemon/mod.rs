@@ -32,6 +32,7 @@ pub(crate) mod host_services;
 mod listeners;
 mod machine;
 mod model_port;
+mod platform;
 mod reflection;
 pub mod restore;
 pub mod setup;

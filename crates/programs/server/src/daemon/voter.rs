@@ -6,7 +6,8 @@ use anyhow::{Result, bail};
 use fleet_api::{Api, store::Store};
 use fleet_client::connect_node;
 use fleet_control::{
-    leader::{Copies, Leader, Meters, Observed, cluster::links::Links, driver::Driver},
+    auth::pki::Authority,
+    leader::{Leader, driver::Driver},
     lease::table::Leases,
     proposer::Proposer,
 };
@@ -14,15 +15,17 @@ use fleet_core::{InitCluster, Operation};
 use fleet_definition::Runtimes;
 use fleet_host::disk::previous_daemon;
 use fleet_raft::{LogLimits, Node, RaftConfig, Threads};
+use fleet_tasks::Tasks;
 use fleet_types::NodeId;
 
-use super::Daemon;
+use super::{Daemon, platform::Finders};
 
 /// Raft and everything that depends on it; voters only.
 pub(super) struct VoterServices {
     pub(super) raft: Node,
     pub(super) proposer: Proposer,
     pub(super) api: Arc<Api>,
+    pub(super) tasks: Arc<Tasks>,
 }
 
 /// Shortest pause between two checks for nodes that the log does not know by name.
@@ -71,44 +74,50 @@ impl Daemon {
         };
         let raft = Node::open_on(threads, config).await?;
         self.note_moved_voters(&raft);
-        let proposer = Proposer::start(raft.clone());
-        let observed = Arc::new(Observed::default());
-        let copies = Arc::new(Copies::default());
-        let links = Arc::new(Links::default());
-        let meters = Arc::new(Meters::default());
-        let driver = Arc::new(Driver::new(self.watchdog.clone()));
         let leader = Leader {
             raft: raft.clone(),
-            proposer: proposer.clone(),
+            proposer: Proposer::start(raft.clone()),
             leases: leases.clone(),
             timing: self.timing,
             timers: self.config.timers,
             identity: self.identity.clone(),
             agent_token_key: secrets.agent_token_key,
-            secrets: secrets.clone(),
+            secrets,
             data_dir: self.data.path().to_owned(),
             runtimes: runtimes.clone(),
-            observed: observed.clone(),
-            driver: driver.clone(),
-            copies: copies.clone(),
-            links: links.clone(),
-            meters: meters.clone(),
+            observed: Arc::default(),
+            driver: Arc::new(Driver::new(self.watchdog.clone())),
+            copies: Arc::default(),
+            links: Arc::default(),
+            meters: Arc::default(),
+            start_platform: fleet_tasks::start_loops,
         };
+        let proposer: Proposer = leader.proposer.clone();
+        let api: Arc<Api> = Arc::new(self.api(&leader, authority));
+        let tasks: Arc<Tasks> = Arc::new(Tasks::new(&api));
         fleet_runtime::spawn(name_nodes_in_log(raft.clone()));
         fleet_runtime::spawn(leader.run());
-        let api = Arc::new(Api {
-            store: Store::new(raft.clone(), proposer.clone()),
-            raft: raft.clone(),
-            proposer: proposer.clone(),
-            leases: leases.clone(),
-            observed,
-            copies,
-            links,
-            meters,
-            driver,
-            runtimes: runtimes.clone(),
+        fleet_api::start_watching(&api, self.config.timers);
+        tasks.start_delivering();
+        fleet_api::start_notifying(&api, self.config.timers);
+        Ok(VoterServices { raft, proposer, api, tasks })
+    }
+
+    /// Returns the API, which shares the knowledge of the leader's loops.
+    fn api(&self, leader: &Leader, authority: Authority) -> Api {
+        Api {
+            store: Store::new(leader.raft.clone(), leader.proposer.clone()),
+            raft: leader.raft.clone(),
+            proposer: leader.proposer.clone(),
+            leases: leader.leases.clone(),
+            observed: leader.observed.clone(),
+            copies: leader.copies.clone(),
+            links: leader.links.clone(),
+            meters: leader.meters.clone(),
+            driver: leader.driver.clone(),
+            runtimes: leader.runtimes.clone(),
             authority,
-            secrets,
+            secrets: leader.secrets.clone(),
             identity: self.identity.clone(),
             unreached: self.unreached.subscribe(),
             change_turns: Default::default(),
@@ -117,9 +126,8 @@ impl Daemon {
             shared_bots: Default::default(),
             schemas: Default::default(),
             site: Default::default(),
-        });
-        fleet_api::start_watching(&api, self.config.timers);
-        Ok(VoterServices { raft, proposer, api })
+            platform: Box::new(Finders { runtimes: leader.runtimes.clone() }),
+        }
     }
 
     /// Prefers the addresses from `set-address` while the state does not know of this node's move.

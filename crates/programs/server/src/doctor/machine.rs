@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use fleet_api::remedy;
+use fleet_api::status::remedy;
 use fleet_control::{auth::pki::VALID, network::ports::in_words};
 use fleet_definition::Runtimes;
 use fleet_guard::{Delegation, Status};

@@ -34,6 +34,7 @@ use fleet_proto::{
     v1::agent::State as AgentState,
 };
 use fleet_raft::{Node, RaftStatus};
+use fleet_tasks::Tasks;
 use fleet_types::{AgentId, NodeId, Principal, limits::WEBHOOK_BYTES_MAX};
 use prost::Message;
 use tokio::time::{Instant, timeout};
@@ -48,6 +49,7 @@ const CHECKING_MAX: Duration = Duration::from_secs(1);
 /// The service of one voter.
 pub(crate) struct Service {
     api: Arc<Api>,
+    tasks: Arc<Tasks>,
     routes: Arc<Routes>,
     rates: Mutex<Rates>,
 }
@@ -80,8 +82,8 @@ fn idempotency(request_id: &str) -> Result<Option<Idempotency>, Status> {
 }
 
 impl Service {
-    pub(crate) fn new(api: Arc<Api>, routes: Arc<Routes>) -> Self {
-        Self { api, routes, rates: Mutex::default() }
+    pub(crate) fn new(api: Arc<Api>, tasks: Arc<Tasks>, routes: Arc<Routes>) -> Self {
+        Self { api, tasks, routes, rates: Mutex::default() }
     }
 
     /// Returns a client for the leader; none if this node leads. A call is passed on only once.
@@ -268,7 +270,7 @@ impl InboxService for Service {
         let holding = async {
             match self.leader(&request)? {
                 Some(mut it) => Ok(it.hold_call(forwarded(asked.clone())).await?.into_inner()),
-                None => self.api.hold_call(&bot, &asked.call.clone().unwrap_or_default()).await,
+                None => self.tasks.hold_call(&bot, &asked.call.clone().unwrap_or_default()).await,
             }
         };
         self.until_election(Box::pin(holding)).await
@@ -283,7 +285,7 @@ impl InboxService for Service {
         let dropping = async {
             match self.leader(&request)? {
                 Some(mut leader) => leader.drop_calls(forwarded(asked.clone())).await.map(drop),
-                None => self.api.drop_calls(&bot, &asked.guests, asked.is_erasure).await,
+                None => self.tasks.drop_calls(&bot, &asked.guests, asked.is_erasure).await,
             }
         };
         self.until_election(Box::pin(dropping)).await?;

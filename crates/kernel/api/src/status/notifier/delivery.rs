@@ -23,7 +23,7 @@ use serde_json::Value;
 use sha2::Sha256;
 use tokio::time::timeout;
 
-use super::message::Message;
+use super::message::{Message, Note};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -147,6 +147,21 @@ async fn deliver(target: &NotifierTarget, message: &Message) -> Result<(), Failu
 impl Deliveries {
     fn all(&self) -> MutexGuard<'_, Results> {
         self.latest.lock().expect("no holder panics")
+    }
+
+    /// Sends one note in the name of the cluster with the id `cluster`.
+    ///
+    /// # Errors
+    /// The reason why the target has not accepted the note.
+    pub async fn send_note(
+        &self,
+        keys: &Keyring,
+        notifier: &Notifier,
+        cluster: String,
+        note: Note,
+    ) -> Result<(), String> {
+        let message = Message { cluster, open: Vec::new(), over: Vec::new(), notes: vec![note] };
+        self.send(keys, notifier, &message).await.map_err(|failure| failure.why)
     }
 
     /// Sends a message to a notifier's target, which the key `root` opens.

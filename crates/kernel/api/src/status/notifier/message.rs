@@ -32,26 +32,30 @@ pub(super) struct Message {
 
 /// News that is no problem. A message has either notes or problems.
 #[derive(serde::Serialize)]
-pub(super) struct Note {
-    pub(super) reason: &'static str,
-    pub(super) subject: String,
+pub struct Note {
+    /// The kind of the news, as a stable code.
+    pub reason: &'static str,
+    /// The name of the resource that the news concerns.
+    pub subject: String,
     /// Tells two notes about one subject apart.
-    pub(super) since: String,
-    pub(super) text: String,
+    pub since: String,
+    /// The words for a person.
+    pub text: String,
+    /// Present only in a note about the life of a fleet.
     #[serde(flatten)]
-    pub(super) life: Option<Life>,
+    pub life: Option<Life>,
 }
 
 /// The further fields of a note about the life of a fleet.
 #[derive(serde::Serialize)]
-pub(super) struct Life {
+pub struct Life {
     pub(super) unique_id: String,
     /// Orders the notes of one notifier, and tells two notes with the same time apart.
     pub(super) sequence: u64,
 }
 
 /// Cuts a text to a length in units of UTF-16, in which chat services count.
-pub(super) fn cut(text: &str, units_max: usize) -> String {
+pub fn cut(text: &str, units_max: usize) -> String {
     let mut units = 0;
     let end = text.char_indices().find(|(_, letter)| {
         units += letter.len_utf16();

@@ -6,7 +6,6 @@
 //! - `waiting.rs` tells of guests who wait for a person.
 //! - `held.rs` tells of tasks that wait for an approval.
 //! - `lifecycle.rs` tells a back end of the steps in the lives of its fleets.
-//! - `results.rs` passes the results of tasks on, also to conversations.
 //! - `message.rs` writes a message in the format of a target.
 //! - `delivery.rs` sends a message, and remembers the result.
 //! - `telling.rs` runs one loop for each notifier.
@@ -18,12 +17,14 @@ mod lifecycle;
 mod message;
 pub(super) mod news;
 mod outages;
-mod results;
 mod telling;
 mod waiting;
 
 pub use delivery::Deliveries;
-use fleet_control::auth::sealing::{Sealed, hide_target, open_target, seal_target};
+use fleet_control::auth::{
+    keyring::Keyring,
+    sealing::{Sealed, hide_target, open_target, seal_target},
+};
 use fleet_core::{
     Operation, Rejection, State,
     commands::{CreateNotifier, DeleteNotifier},
@@ -41,14 +42,20 @@ use fleet_proto::{
     },
 };
 use fleet_types::{FleetName, NotifierName, Timestamp, limits::NOTIFIER_URL_BYTES_MAX};
+pub use message::{Life, Note, cut};
 pub(crate) use outages::watch_majority;
-pub(crate) use results::keep_passing_on;
 pub(crate) use telling::keep_telling;
 use tonic::{Code, Status};
 pub(crate) use waiting::{hears_calls, waits_of};
 
 use self::{delivery::Failure, message::Message};
 use crate::Api;
+
+/// Returns whether a notifier takes texts, which a heartbeat and a feed do not.
+pub fn takes_texts(keys: &Keyring, notifier: &Notifier) -> bool {
+    notifier.feed.is_none()
+        && open_target(keys, notifier).is_some_and(|it| it.kind() != Kind::Heartbeat)
+}
 
 /// Checks a target. An error never repeats the address, because the address is a secret.
 fn check(target: &NotifierTarget) -> Result<(), Status> {

@@ -168,7 +168,7 @@ async fn tell_until_over(
     // Owners get no alarm, because it names nodes, and their bots may be running.
     let mut notifiers: Vec<Notifier> = api.raft.read(|it| it.notifiers_of(None).cloned().collect());
     // A call of a heartbeat's address would say that all is well.
-    notifiers.retain(|notifier| api.takes_texts(notifier));
+    notifiers.retain(|notifier| super::takes_texts(&api.secrets.sealing, notifier));
     let newest = |state: &State| {
         state.outages_since(Timestamp(0)).find(|it| is_reported(it, timers.notify_after_ms))
     };

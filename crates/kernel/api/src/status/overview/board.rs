@@ -371,7 +371,7 @@ impl Board {
     }
 
     /// Returns the latest status; none unless this node leads.
-    pub(crate) fn status(&self) -> Option<Arc<ClusterStatus>> {
+    pub fn status(&self) -> Option<Arc<ClusterStatus>> {
         let picture = self.picture();
         picture.is_current.then(|| picture.status.clone())
     }

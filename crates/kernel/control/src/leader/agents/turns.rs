@@ -193,13 +193,13 @@ impl Turns {
     }
 
     /// Waits for the next agents whose hosts the leader has to ask.
-    pub(super) async fn questions(&self) -> BTreeMap<AgentId, NodeId> {
+    pub async fn questions(&self) -> BTreeMap<AgentId, NodeId> {
         self.asked.notified().await;
         std::mem::take(&mut self.inner().questions)
     }
 
     /// Stores the answer of an agent's host.
-    pub(super) fn note_work(&self, agent: &AgentId, work: Work) {
+    pub fn note_work(&self, agent: &AgentId, work: Work) {
         if let Some(wish) = self.inner().wishes.get_mut(agent) {
             wish.answer = Some((work, Instant::now()));
         }
@@ -227,29 +227,31 @@ impl Turns {
         self.inner().wishes.get(agent).is_some_and(|wish| wish.last.elapsed() < HOLD)
     }
 
-    pub(super) fn is_busy(&self, agent: &AgentId) -> bool {
+    /// Returns whether the leader begins or follows an attempt of an agent.
+    pub fn is_busy(&self, agent: &AgentId) -> bool {
         self.inner().busy.contains_key(agent)
     }
 
     /// Returns the tasks whose attempts the leader begins or follows.
-    pub(super) fn followed_tasks(&self) -> BTreeSet<TaskId> {
+    pub fn followed_tasks(&self) -> BTreeSet<TaskId> {
         self.inner().busy.values().copied().collect()
     }
 
     /// Marks an agent as busy. Returns false instead if the attempt is new and must wait.
-    pub(super) fn begin(&self, agent: &AgentId, task: TaskId, is_new: bool) -> bool {
+    pub fn begin(&self, agent: &AgentId, task: TaskId, is_new: bool) -> bool {
         let mut inner = self.inner();
         let is_held = inner.wishes.get(agent).is_some_and(|wish| wish.last.elapsed() < HOLD);
         !(is_new && is_held) && inner.busy.insert(agent.clone(), task).is_none()
     }
 
-    pub(super) fn end(&self, agent: &AgentId) {
+    /// Marks an agent as free again.
+    pub fn end(&self, agent: &AgentId) {
         self.inner().busy.remove(agent);
     }
 
     /// Forgets the wishes that nobody repeats, and the hurried changes of deleted fleets. Returns
     /// whether wishes remain.
-    pub(super) fn forget_old(&self, state: &State) -> bool {
+    pub fn forget_old(&self, state: &State) -> bool {
         self.inner().hurried_changes.retain(|fleet, _| state.fleets().contains_key(fleet));
         self.inner().wishes.retain(|_, wish| wish.last.elapsed() < REMEMBERED);
         !self.inner().wishes.is_empty()

@@ -119,7 +119,7 @@ impl Links {
     }
 
     /// Returns whether the node `from` cannot reach the API port of a node.
-    pub(in crate::leader) fn is_api_blocked(&self, from: NodeId, to: &fleet_core::Node) -> bool {
+    pub fn is_api_blocked(&self, from: NodeId, to: &fleet_core::Node) -> bool {
         let findings: &Findings = &self.findings.lock().expect("no holder panics");
         findings.blocked.contains_key(&Link { to: to.id, address: to.address.api.clone(), from })
     }

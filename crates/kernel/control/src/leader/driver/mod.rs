@@ -39,7 +39,7 @@ pub(super) use topics::announce;
 use super::GATHER;
 
 /// Longest pause of a loop that waits for a change.
-pub(super) const FULL_PASS: Duration = Duration::from_secs(60);
+pub const FULL_PASS: Duration = Duration::from_secs(60);
 /// Time after which a step counts as hanging. A proposal ends within half of this time.
 const STEP_MAX: Duration = Duration::from_secs(60);
 /// A loop keeps failing if this many passes in a row have failed, over at least this time.

@@ -40,7 +40,7 @@ use tonic::Status;
 
 use crate::{
     auth::{keyring::Keyring, sealing::open},
-    leader::{Meters, tasks::Budgets},
+    leader::{Budgets, Meters},
 };
 
 /// Time for which an answer also counts for later waits.

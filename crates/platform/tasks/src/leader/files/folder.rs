@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use fleet_control::leader::{Leader, RETRY};
 use fleet_core::model::{Attempt, AttemptEnd, Task};
 use fleet_home::task_archive::REPLY;
 use fleet_proto::{host::FillFolderRequest, v1::TaskFile};
@@ -10,7 +11,6 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use super::{Client, Source, Transfer};
-use crate::leader::{Leader, RETRY};
 
 /// Time for which a step waits for a node. The cluster replaces a lost node meanwhile.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 type Unfilled = (AttemptEnd, Status);
 
 /// A part of a folder's content.
-pub(in crate::leader::tasks) enum Content {
+pub(in crate::leader) enum Content {
     /// The submitted files.
     Inputs(Source),
     /// The result of an earlier task, with its directory.
@@ -31,7 +31,7 @@ pub(in crate::leader::tasks) enum Content {
 }
 
 /// The folder of an attempt on the agent's node.
-pub(in crate::leader::tasks) struct Folder {
+pub(in crate::leader) struct Folder {
     transfer: Transfer,
     node: NodeId,
     /// The request that writes nothing.
@@ -54,7 +54,7 @@ where
 }
 
 impl Folder {
-    pub(in crate::leader::tasks) fn of(leader: &Leader, task: &Task, attempt: Attempt) -> Self {
+    pub(in crate::leader) fn of(leader: &Leader, task: &Task, attempt: Attempt) -> Self {
         let empty: FillFolderRequest = FillFolderRequest {
             agent: task.agent.to_string(),
             task: task.id.0,
@@ -75,7 +75,7 @@ impl Folder {
 
     /// Returns whether an earlier leader has filled the folder, and so may have sent the prompt.
     /// Waits until the node answers.
-    pub(in crate::leader::tasks) async fn is_filled(&self) -> bool {
+    pub(in crate::leader) async fn is_filled(&self) -> bool {
         loop {
             match self.send(self.empty.clone()).await {
                 Err(error) if error.code() == Code::Unavailable => {}
@@ -115,10 +115,7 @@ impl Folder {
     }
 
     /// Writes all content, and marks the folder as filled.
-    pub(in crate::leader::tasks) async fn fill(
-        &self,
-        content: Vec<Content>,
-    ) -> Result<(), Unfilled> {
+    pub(in crate::leader) async fn fill(&self, content: Vec<Content>) -> Result<(), Unfilled> {
         for part in content {
             match part {
                 Content::Inputs(source) => self.copy(&source, |name| format!("in/{name}")).await?,

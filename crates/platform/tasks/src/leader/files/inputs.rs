@@ -5,6 +5,10 @@ use std::{
     time::Duration,
 };
 
+use fleet_control::leader::{
+    Leader,
+    driver::{Duty, Next, Rhythm, Topic},
+};
 use fleet_core::{
     State,
     model::{TaskArchive, TaskState, TextKey},
@@ -24,10 +28,6 @@ use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
 use super::{ROUND_MAX, Source, Transfer, voters};
-use crate::leader::{
-    Leader,
-    driver::{Duty, Next, Rhythm, Topic},
-};
 
 /// Time for which the other voters may answer after the majority. A repair serves the rest.
 const STRAGGLER_MAX: Duration = Duration::from_secs(1);

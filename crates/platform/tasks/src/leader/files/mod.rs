@@ -14,6 +14,13 @@ use std::{
 };
 
 use fleet_client::{Identity, cause, connect_node};
+use fleet_control::{
+    auth::secrets::result_key,
+    leader::{
+        Copies, Leader,
+        driver::{Duty, Next, Rhythm},
+    },
+};
 use fleet_core::{
     NodeStatus, Role, State,
     model::{Task, TaskArchive},
@@ -31,14 +38,6 @@ use fleet_types::{AgentId, FleetName, NodeId, Timestamp};
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Response, Status, transport::Channel};
-
-use crate::{
-    auth::secrets::result_key,
-    leader::{
-        Copies, Leader,
-        driver::{Duty, Next, Rhythm},
-    },
-};
 
 /// Longest time for a call to a node.
 const CALL_MAX: Duration = Duration::from_secs(30);

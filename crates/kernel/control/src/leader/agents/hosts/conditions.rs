@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::observations::{Observed, is_current};
 use crate::{
-    leader::{Meters, tasks::Budgets},
+    leader::{Budgets, Meters},
     lease::table::Leases,
 };
 

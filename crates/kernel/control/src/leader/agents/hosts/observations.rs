@@ -42,7 +42,7 @@ pub struct Observed {
     /// The memory and the processor time of the agents.
     pub loads: super::loads::Loads,
     /// The agents that work on tasks, and those that must not begin one.
-    pub turns: crate::leader::tasks::Turns,
+    pub turns: crate::leader::Turns,
     /// The leader's actions on sick nodes.
     pub remedies: crate::leader::Remedies,
     /// The moves that the leader wants.

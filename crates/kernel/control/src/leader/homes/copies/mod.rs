@@ -417,7 +417,7 @@ impl Copies {
     }
 
     /// Like [`Copies::of`], with the files of earlier agents of the same name.
-    pub(in crate::leader) fn of_name(&self, agent: &AgentId) -> Vec<Found> {
+    pub fn of_name(&self, agent: &AgentId) -> Vec<Found> {
         self.inner().of_name(agent).collect()
     }
 

@@ -137,7 +137,7 @@ impl Copies {
     }
 
     /// Waits until further rounds are due, and returns their agents and keepers.
-    pub(in crate::leader) async fn wanted_rounds(&self) -> Vec<(AgentId, NodeId, Generation)> {
+    pub async fn wanted_rounds(&self) -> Vec<(AgentId, NodeId, Generation)> {
         self.rounds_needed.notified().await;
         self.inner()
             .wishes

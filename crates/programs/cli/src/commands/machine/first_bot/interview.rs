@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
-use fleet_control::leader::tasks::cron::{own_zone, zone_name};
+use fleet_control::time_zones::{own_zone, zone_name};
 use fleet_proto::v1::{ModelTrial, model_trial::State};
 use fleet_text::Text;
 use fleet_types::limits::{PERSONA_BYTES_MAX, SECRET_BYTES_MAX};
