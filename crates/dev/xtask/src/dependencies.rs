@@ -119,6 +119,20 @@ const TABLE: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "fleet-models",
+        &[
+            "fleet-api",
+            "fleet-client",
+            "fleet-control",
+            "fleet-core",
+            "fleet-proto",
+            "fleet-raft",
+            "fleet-runtime",
+            "fleet-text",
+            "fleet-types",
+        ],
+    ),
+    (
         "fleet-ingress",
         &[
             "fleet-types",
@@ -146,6 +160,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-control",
             "fleet-api",
             "fleet-tasks",
+            "fleet-models",
             "fleet-ingress",
         ],
     ),

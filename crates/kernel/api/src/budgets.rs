@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 
+use fleet_control::leader::Ledger;
 use fleet_core::{
     State,
     model::{Budget, Models, Quota, Spent},
@@ -14,17 +15,20 @@ use tonic::Status;
 use super::Api;
 
 /// The budgets of a fleet or an agent, with the usage that counts towards them.
-pub(crate) struct Standing {
-    pub(crate) fleet: FleetName,
+pub struct Standing {
+    /// The fleet that has the budgets, or the fleet of the agent.
+    pub fleet: FleetName,
     /// The agent; none for the budgets of the fleet.
-    pub(crate) agent: Option<AgentId>,
-    pub(crate) budgets: Vec<Budget>,
-    pub(crate) spent: Spent,
+    pub agent: Option<AgentId>,
+    /// The limits.
+    pub budgets: Vec<Budget>,
+    /// The usage of today and of this month.
+    pub spent: Spent,
 }
 
 impl Standing {
     /// Returns the budgets as API messages.
-    pub(crate) fn show(&self) -> Vec<BudgetUsage> {
+    pub fn show(&self) -> Vec<BudgetUsage> {
         let today = Day::of(clock::cluster_now());
         let next_period = |budget: &Budget| match budget.is_monthly {
             true => today.month().next().first_day(),
@@ -45,41 +49,36 @@ impl Standing {
     }
 }
 
+/// Returns the standing of each fleet and agent that has a budget.
+pub fn standings(
+    state: &State,
+    ledger: &Ledger,
+    is_asked: impl Fn(&FleetName) -> bool,
+) -> Vec<Standing> {
+    let today: Day = Day::of(clock::cluster_now());
+    let mut all: Vec<Standing> = Vec::new();
+    for (name, fleet) in state.fleets().iter().filter(|(name, _)| is_asked(name)) {
+        let spending = LazyCell::new(|| ledger.spending(state, name, today));
+        let mut add = |agent: Option<&AgentId>, budgets: Vec<Budget>| {
+            if !budgets.is_empty() {
+                let spent: Spent = spending.of(agent);
+                all.push(Standing { fleet: name.clone(), agent: agent.cloned(), budgets, spent });
+            }
+        };
+        add(None, fleet.models.budgets().collect());
+        for agent in state.fleet_agents(name) {
+            add(Some(&agent.id), agent.wanted().budgets().collect());
+        }
+    }
+    all
+}
+
 /// Returns an amount in the unit of a budget.
-pub(crate) fn amount(budget: Budget, value: u64) -> String {
+pub fn amount(budget: Budget, value: u64) -> String {
     if budget.is_cost { Money(value).to_string() } else { value.to_string() }
 }
 
 impl Api {
-    /// Returns the standing of each fleet and agent that has a budget.
-    pub(crate) fn standings(
-        &self,
-        state: &State,
-        is_asked: impl Fn(&FleetName) -> bool,
-    ) -> Vec<Standing> {
-        let today: Day = Day::of(clock::cluster_now());
-        let mut all: Vec<Standing> = Vec::new();
-        for (name, fleet) in state.fleets().iter().filter(|(name, _)| is_asked(name)) {
-            let spending = LazyCell::new(|| self.meters.ledger.spending(state, name, today));
-            let mut add = |agent: Option<&AgentId>, budgets: Vec<Budget>| {
-                if !budgets.is_empty() {
-                    let spent: Spent = spending.of(agent);
-                    all.push(Standing {
-                        fleet: name.clone(),
-                        agent: agent.cloned(),
-                        budgets,
-                        spent,
-                    });
-                }
-            };
-            add(None, fleet.models.budgets().collect());
-            for agent in state.fleet_agents(name) {
-                add(Some(&agent.id), agent.wanted().budgets().collect());
-            }
-        }
-        all
-    }
-
     /// Refuses limits that could not work in a fleet with `models`. `owner` is their path.
     pub(crate) fn check_quota(
         &self,

@@ -6,7 +6,6 @@
 //!
 //! - `backup/`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`
 //!   and `join.rs` are the services, with `grant.rs`, `audit.rs`, and `usage.rs`.
-//! - `action.rs` collects the actions of agents from the nodes that have logged them.
 //! - `erasures.rs` remembers erased and blocked guests for the nodes of bots.
 //! - `hosting/` has the owner's form of a bot, and copies, suspends and sums up fleets.
 //! - `manifest/` plans, applies and exports manifests, as a client of the other services.
@@ -18,11 +17,10 @@
 //! - `paging.rs` splits lists into pages.
 #![forbid(unsafe_code)]
 
-mod action;
 mod agent;
 mod audit;
 mod backup;
-mod budgets;
+pub mod budgets;
 mod change;
 mod cluster;
 mod domain;
@@ -50,7 +48,6 @@ pub mod status;
 pub mod store;
 mod token;
 pub mod update_rule;
-mod usage;
 mod wait;
 
 use std::sync::Arc;
@@ -192,7 +189,6 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
         change_service_server::ChangeServiceServer,
         secret_service_server::SecretServiceServer,
         backup_service_server::BackupServiceServer,
-        usage_service_server::UsageServiceServer,
         notifier_service_server::NotifierServiceServer
     );
     routes.add_service(
@@ -205,10 +201,6 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
             .accept_compressed(CompressionEncoding::Gzip)
             .max_decoding_message_size(4 * limits::MESSAGE_BYTES_MAX)
             .max_encoding_message_size(4 * limits::MESSAGE_BYTES_MAX),
-    );
-    routes.add_service(
-        v1::action_service_server::ActionServiceServer::new(action::Service::new(api.clone()))
-            .accept_compressed(CompressionEncoding::Gzip),
     );
     overview::add_services(routes, api);
 }

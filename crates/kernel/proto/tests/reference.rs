@@ -22,6 +22,7 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/programs/server/src/access",
     "crates/kernel/api/src",
     "crates/platform/tasks/src",
+    "crates/platform/models/src",
     "crates/kernel/manifest/src/apply",
     "crates/kernel/manifest/src/plan",
     "crates/kernel/manifest/src/refusal.rs",

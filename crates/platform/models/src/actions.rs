@@ -5,11 +5,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 
-use fleet_client::connect_node;
+use fleet_api::{Api, store::Store};
+use fleet_client::{Identity, connect_node};
 use fleet_control::auth::caller::Caller;
 use fleet_core::{Agent, Node, NodeStatus, Rejection, State};
 use fleet_proto::{
@@ -32,8 +32,6 @@ use futures::{
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Response, Status, transport::Channel};
 
-use crate::Api;
-
 /// Number of actions for a request that states none.
 const LIMIT: u32 = 100;
 /// Most actions in a response.
@@ -47,13 +45,18 @@ const QUIET_MAX: Duration = Duration::from_secs(2);
 
 /// Serves `ActionService`.
 pub(crate) struct Service {
-    api: Arc<Api>,
+    store: Store,
+    identity: Identity,
     followers: Pool<FleetName>,
 }
 
 impl Service {
-    pub(crate) fn new(api: Arc<Api>) -> Self {
-        Self { api, followers: Pool::for_customers(WATCHERS_MAX) }
+    pub(crate) fn new(api: &Api) -> Self {
+        Self {
+            store: api.store.clone(),
+            identity: api.identity.clone(),
+            followers: Pool::for_customers(WATCHERS_MAX),
+        }
     }
 }
 
@@ -67,7 +70,8 @@ struct Source {
 
 /// The leader's side of one call.
 struct Reader {
-    api: Arc<Api>,
+    store: Store,
+    identity: Identity,
     names_nodes: bool,
     fleet: FleetName,
     agent: Option<AgentId>,
@@ -122,7 +126,7 @@ fn with_keys(actions: Vec<Action>, node: &str) -> impl Iterator<Item = ((i64, i3
 
 impl Reader {
     fn new(
-        api: Arc<Api>,
+        service: &Service,
         caller: &Caller,
         parent: &str,
         since_time: Option<prost_types::Timestamp>,
@@ -138,7 +142,8 @@ impl Reader {
         let since_ms: i64 =
             since.seconds.saturating_mul(1_000).saturating_add((since.nanos / 1_000_000).into());
         Ok(Self {
-            api,
+            store: service.store.clone(),
+            identity: service.identity.clone(),
             names_nodes: !caller.is_limited(),
             fleet,
             agent,
@@ -186,7 +191,7 @@ impl Reader {
         let request: ReadActionsRequest = ReadActionsRequest { after, ..request.clone() };
         let key: (NodeId, String) = (source.id, source.address.clone());
         let channel: Option<Channel> = self.channels.get(&key).cloned().or_else(|| {
-            let new: Channel = connect_node(&self.api.identity, source.id, &source.address).ok()?;
+            let new: Channel = connect_node(&self.identity, source.id, &source.address).ok()?;
             self.channels.insert(key, new.clone());
             Some(new)
         });
@@ -205,8 +210,8 @@ impl Reader {
 
     /// Asks the nodes once, and returns the latest of the actions that the caller lacks.
     async fn read(&mut self, limit: u32) -> Result<WatchActionsResponse, Status> {
-        let api: Arc<Api> = self.api.clone();
-        let planned = api.store.read(|state| self.plan(state)).await?;
+        let store: Store = self.store.clone();
+        let planned = store.read(|state| self.plan(state)).await?;
         let (uids, sources) = planned.map_err(|it| from_rejection(&it))?;
         let request: ReadActionsRequest = ReadActionsRequest {
             fleet: self.fleet.to_string(),
@@ -270,7 +275,7 @@ impl ActionService for Service {
         request: ListActionsRequest,
     ) -> Result<ListActionsResponse, Status> {
         let ListActionsRequest { parent, limit, since_time } = request;
-        let mut reader: Reader = Reader::new(self.api.clone(), &caller, &parent, since_time)?;
+        let mut reader: Reader = Reader::new(self, &caller, &parent, since_time)?;
         let WatchActionsResponse { actions, unasked_nodes, omits_older, .. } =
             reader.read(checked_limit(limit)?).await?;
         Ok(ListActionsResponse { actions, unasked_nodes, omits_older })
@@ -282,7 +287,7 @@ impl ActionService for Service {
         request: WatchActionsRequest,
     ) -> Result<Self::WatchActionsStream, Status> {
         let WatchActionsRequest { parent, limit, since_time, resume_token } = request;
-        let mut reader: Reader = Reader::new(self.api.clone(), &caller, &parent, since_time)?;
+        let mut reader: Reader = Reader::new(self, &caller, &parent, since_time)?;
         let mut limit: u32 = checked_limit(limit)?;
         if !resume_token.is_empty() {
             reader.positions = parse_token(&resume_token)?;

@@ -3,9 +3,19 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::{Bound, RangeBounds, RangeInclusive},
+    sync::Arc,
 };
 
-use fleet_control::{auth::caller::Caller, leader::Ledger};
+use fleet_api::{
+    Api,
+    budgets::{Standing, standings},
+    paging::{Page, listed_fleet},
+    store::Store,
+};
+use fleet_control::{
+    auth::caller::Caller,
+    leader::{Ledger, Meters},
+};
 use fleet_core::{
     AgentSpec, Fleet, Rejection, State,
     model::{Tally, TokenCounts, Usage},
@@ -20,15 +30,10 @@ use fleet_proto::{
         usage_service_server::UsageService,
     },
 };
+use fleet_raft::Node;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Day, FleetName, InvalidDate, Month, limits::USAGE_DAYS};
 use tonic::Status;
-
-use super::{
-    Api,
-    budgets::Standing,
-    paging::{Page, listed_fleet},
-};
 
 /// Returns the days that a request asks for, if the state can give their exact sum.
 fn period(
@@ -125,7 +130,18 @@ impl Selection {
     }
 }
 
-impl Api {
+/// Serves `UsageService`.
+pub(crate) struct Service {
+    store: Store,
+    raft: Node,
+    meters: Arc<Meters>,
+}
+
+impl Service {
+    pub(crate) fn new(api: &Api) -> Self {
+        Self { store: api.store.clone(), raft: api.raft.clone(), meters: api.meters.clone() }
+    }
+
     /// Returns the agents that exist, and the deleted agents that have usage in the period.
     async fn billed_agents(
         &self,
@@ -152,7 +168,7 @@ impl Api {
 }
 
 #[fleet_proto::service]
-impl UsageService for Api {
+impl UsageService for Service {
     async fn list_usage(
         &self,
         caller: Caller,
@@ -181,7 +197,8 @@ impl UsageService for Api {
         {
             return Err(from_rejection(&Rejection::FleetUnknown(fleet.clone())));
         }
-        let standings: Vec<Standing> = self.raft.read(|state| self.standings(state, is_asked));
+        let standings: Vec<Standing> =
+            self.raft.read(|state| standings(state, &self.meters.ledger, is_asked));
         let mut of_agents: BTreeMap<&AgentId, Vec<BudgetUsage>> =
             standings.iter().filter_map(|it| Some((it.agent.as_ref()?, it.show()))).collect();
         let listed = agents.iter().filter(|id| is_asked(&id.fleet) && names.contains(*id));

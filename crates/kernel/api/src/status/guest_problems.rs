@@ -1,21 +1,17 @@
-//! Finds the bots that fail some of their guests, and the bots whose model is about to end.
+//! Finds the bots that fail some of their guests.
 //!
 //! Such a bot still counts as serving, because one guest must not be able to stop a change.
 
 use std::collections::BTreeMap;
 
-use fleet_control::{
-    auth::caller::Caller,
-    leader::{Meters, Observed},
-};
+use fleet_control::{auth::caller::Caller, leader::Observed};
 use fleet_core::{Agent, Desired, State};
 use fleet_definition::bots::ChannelKind;
 use fleet_proto::{
     problems::reasons,
-    providers, resource,
+    resource,
     v1::{ChannelStatus, Problem},
 };
-use fleet_text::words::some_of;
 
 use super::{
     notifier::{hears_calls, takes_texts, waits_of},
@@ -89,41 +85,6 @@ pub(super) fn of_agent(observed: &Observed, agent: &Agent) -> [Option<Problem>; 
         find(reasons::INBOX_DAMAGED, damaged_file),
         find(reasons::CHANNEL_ACCOUNT_FAULT, account_fault),
     ]
-}
-
-/// Returns whether a bot sends its voice notes to `ROUTE/MODEL`.
-fn transcribes_with(agent: &Agent, model: &str) -> bool {
-    let Some(bot) = &agent.spec.bot else { return false };
-    if !bot.transcription.is_empty() {
-        return bot.transcription == model;
-    }
-    agent.spec.route().is_some_and(|it| model == format!("{it}/{}", providers::TRANSCRIBER))
-}
-
-pub(crate) fn of_models(state: &State, meters: &Meters, caller: &Caller) -> Vec<Problem> {
-    let describe = |(key, date): (String, String)| {
-        let (fleet, model) = key.split_once('/')?;
-        let fleet = fleet.parse().ok().filter(|it| caller.sees(it))?;
-        let users = |uses: fn(&Agent, &str) -> bool| {
-            let agents = state.fleet_agents(&fleet).filter(|it| uses(it, model));
-            let names = Vec::from_iter(agents.map(|it| it.id.to_string()));
-            (!names.is_empty()).then(|| some_of(&names))
-        };
-        let (role, action) = match users(|it, model| it.spec.model == model) {
-            Some(names) => (
-                format!("the model of {names}"),
-                "change `model` before that day, because every call fails from then on",
-            ),
-            None => (
-                format!("which transcribes for {}", users(transcribes_with)?),
-                "state another `transcription` before that day, because the bot hears no voice \
-                 note from then on",
-            ),
-        };
-        let message = format!("on {date}, the provider shuts down {model}, {role}");
-        Some(about(resource::fleet(&fleet), problem(reasons::MODEL_ENDS, message, action)))
-    };
-    meters.shutdown_dates().into_iter().filter_map(describe).collect()
 }
 
 impl Api {

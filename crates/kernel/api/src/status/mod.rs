@@ -25,7 +25,6 @@
 mod absences;
 pub(crate) mod absent_nodes;
 pub(crate) mod agent_counts;
-mod budget_problems;
 pub(crate) mod causes;
 pub(crate) mod clock_problems;
 mod crashes;

@@ -2,7 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use fleet_control::auth::caller::Caller;
+use fleet_api::{
+    budgets::{Standing, amount, standings},
+    status::{about, problem},
+};
+use fleet_control::{auth::caller::Caller, leader::Ledger};
 use fleet_core::{
     Agent, AgentSpec, Fleet, State,
     model::{Budget, Models, Tally, allows_model, split_fallback},
@@ -10,12 +14,6 @@ use fleet_core::{
 use fleet_proto::{problems::reasons, resource, v1::Problem};
 use fleet_runtime::clock;
 use fleet_types::{Day, FleetName};
-
-use super::problems::{about, problem};
-use crate::{
-    Api,
-    budgets::{Standing, amount},
-};
 
 /// Share of a budget from which on `status` warns, in percent.
 const WARNING_PERCENT: u128 = 80;
@@ -78,97 +76,89 @@ fn listed(models: &BTreeSet<String>) -> String {
     named.join(", ") + if models.len() > NAMES_MAX { " and others" } else { "" }
 }
 
-impl Api {
-    /// Describes the models that an agent cannot use, because a budget could not count their cost.
-    fn refused_models(
-        &self,
-        state: &State,
-        fleet: &Fleet,
-        agent: &Agent,
-        today: Day,
-    ) -> Option<Problem> {
-        let spec: &AgentSpec = agent.wanted();
-        if !spec.quota.limits_cost() && !fleet.models.quota.limits_cost() {
-            return None;
-        }
-        let tally: Tally = self
-            .meters
-            .ledger
-            .get(state, today, &agent.id)
-            .map(|it| it.tally())
-            .unwrap_or_default();
-        let models: BTreeSet<String> = (tally.lines.iter())
-            .filter(|it| it.counts.failed_calls > 0 && !it.model.is_empty())
-            .filter(|it| fleet.models.routes.keys().any(|name| name.as_str() == it.route))
-            .map(|it| (it.route.as_str(), it.model.as_str()))
-            .chain(targets_of(&fleet.models, spec))
-            .filter(|(route, model)| fleet.models.prices.of(route, model).is_none())
-            .map(|(route, model)| format!("{route}/{model}"))
-            .collect();
-        (!models.is_empty()).then(|| {
-            let message: String = format!(
-                "the calls of agent {} to {} are refused, also as a fallback, because a budget in \
-                 money applies and the model has no price",
-                agent.id,
-                listed(&models)
-            );
-            about(
-                resource::agent(&agent.id),
-                problem(reasons::PRICE_MISSING, message, &add_price(fleet)),
-            )
-        })
+/// Describes the models that an agent cannot use, because a budget could not count their cost.
+fn refused_models(
+    ledger: &Ledger,
+    state: &State,
+    fleet: &Fleet,
+    agent: &Agent,
+    today: Day,
+) -> Option<Problem> {
+    let spec: &AgentSpec = agent.wanted();
+    if !spec.quota.limits_cost() && !fleet.models.quota.limits_cost() {
+        return None;
     }
-
-    /// Describes the models that a fleet with prices has used today, and that still have no price.
-    fn unpriced_usage(&self, state: &State, fleet: &Fleet, today: Day) -> Option<Problem> {
-        if fleet.models.prices.0.is_empty() {
-            return None;
-        }
-        let agents = self.meters.ledger.agents_on(state, today, Some(&fleet.name)).into_iter();
-        let models: BTreeSet<String> = agents
-            .filter_map(|id| self.meters.ledger.get(state, today, &id))
-            .flat_map(|usage| usage.runs)
-            .flat_map(|(_, tally)| tally.lines)
-            .filter(|it| it.counts.unpriced_calls() > 0)
-            .filter(|it| fleet.models.prices.of(&it.route, &it.model).is_none())
-            .map(|it| format!("{}/{}", it.route, if it.model.is_empty() { "*" } else { &it.model }))
-            .collect();
+    let tally: Tally = ledger.get(state, today, &agent.id).map(|it| it.tally()).unwrap_or_default();
+    let models: BTreeSet<String> = (tally.lines.iter())
+        .filter(|it| it.counts.failed_calls > 0 && !it.model.is_empty())
+        .filter(|it| fleet.models.routes.keys().any(|name| name.as_str() == it.route))
+        .map(|it| (it.route.as_str(), it.model.as_str()))
+        .chain(targets_of(&fleet.models, spec))
+        .filter(|(route, model)| fleet.models.prices.of(route, model).is_none())
+        .map(|(route, model)| format!("{route}/{model}"))
+        .collect();
+    (!models.is_empty()).then(|| {
         let message: String = format!(
-            "the cost of fleet {} lacks today's calls to models without a price: {}",
-            fleet.name,
+            "the calls of agent {} to {} are refused, also as a fallback, because a budget in \
+             money applies and the model has no price",
+            agent.id,
             listed(&models)
         );
-        let found: Problem = problem(reasons::USAGE_UNPRICED, message, &add_price(fleet));
-        (!models.is_empty()).then(|| about(resource::fleet(&fleet.name), found))
-    }
+        about(
+            resource::agent(&agent.id),
+            problem(reasons::PRICE_MISSING, message, &add_price(fleet)),
+        )
+    })
+}
 
-    /// Returns the problems with budgets and prices in the fleets that a caller sees.
-    pub(crate) fn budget_problems(
-        &self,
-        state: &State,
-        caller: &Caller,
-        with_agent_budgets: &BTreeSet<FleetName>,
-    ) -> Vec<Problem> {
-        let today: Day = Day::of(clock::cluster_now());
-        // Skip the agents of fleets without any budget, because apply waits meanwhile.
-        let has_budget = |fleet: &Fleet| {
-            fleet.models.budgets().next().is_some() || with_agent_budgets.contains(&fleet.name)
-        };
-        let standings: Vec<Standing> = self.standings(state, |name| {
-            caller.sees(name) && state.fleets().get(name).is_some_and(has_budget)
-        });
-        let mut all: Vec<Problem> =
-            standings.iter().filter_map(|it| of_budgets(it, today)).collect();
-        for fleet in state.fleets().values().filter(|it| caller.sees(&it.name)) {
-            if has_budget(fleet) {
-                all.extend(
-                    state
-                        .fleet_agents(&fleet.name)
-                        .filter_map(|it| self.refused_models(state, fleet, it, today)),
-                );
-            }
-            all.extend(self.unpriced_usage(state, fleet, today));
-        }
-        all
+/// Describes the models that a fleet with prices has used today, and that still have no price.
+fn unpriced_usage(ledger: &Ledger, state: &State, fleet: &Fleet, today: Day) -> Option<Problem> {
+    if fleet.models.prices.0.is_empty() {
+        return None;
     }
+    let agents = ledger.agents_on(state, today, Some(&fleet.name)).into_iter();
+    let models: BTreeSet<String> = agents
+        .filter_map(|id| ledger.get(state, today, &id))
+        .flat_map(|usage| usage.runs)
+        .flat_map(|(_, tally)| tally.lines)
+        .filter(|it| it.counts.unpriced_calls() > 0)
+        .filter(|it| fleet.models.prices.of(&it.route, &it.model).is_none())
+        .map(|it| format!("{}/{}", it.route, if it.model.is_empty() { "*" } else { &it.model }))
+        .collect();
+    let message: String = format!(
+        "the cost of fleet {} lacks today's calls to models without a price: {}",
+        fleet.name,
+        listed(&models)
+    );
+    let found: Problem = problem(reasons::USAGE_UNPRICED, message, &add_price(fleet));
+    (!models.is_empty()).then(|| about(resource::fleet(&fleet.name), found))
+}
+
+/// Returns the problems with budgets and prices in the fleets that a caller sees.
+pub fn budget_problems(
+    ledger: &Ledger,
+    state: &State,
+    caller: &Caller,
+    with_agent_budgets: &BTreeSet<FleetName>,
+) -> Vec<Problem> {
+    let today: Day = Day::of(clock::cluster_now());
+    // Skip the agents of fleets without any budget, because apply waits meanwhile.
+    let has_budget = |fleet: &Fleet| {
+        fleet.models.budgets().next().is_some() || with_agent_budgets.contains(&fleet.name)
+    };
+    let standings: Vec<Standing> = standings(state, ledger, |name| {
+        caller.sees(name) && state.fleets().get(name).is_some_and(has_budget)
+    });
+    let mut all: Vec<Problem> = standings.iter().filter_map(|it| of_budgets(it, today)).collect();
+    for fleet in state.fleets().values().filter(|it| caller.sees(&it.name)) {
+        if has_budget(fleet) {
+            all.extend(
+                state
+                    .fleet_agents(&fleet.name)
+                    .filter_map(|it| refused_models(ledger, state, fleet, it, today)),
+            );
+        }
+        all.extend(unpriced_usage(ledger, state, fleet, today));
+    }
+    all
 }

@@ -126,7 +126,10 @@ impl Daemon {
             shared_bots: Default::default(),
             schemas: Default::default(),
             site: Default::default(),
-            platform: Box::new(Finders { runtimes: leader.runtimes.clone() }),
+            platform: Box::new(Finders {
+                runtimes: leader.runtimes.clone(),
+                meters: leader.meters.clone(),
+            }),
         }
     }
 
