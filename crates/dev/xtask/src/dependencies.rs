@@ -133,6 +133,20 @@ const TABLE: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "fleet-bots",
+        &[
+            "fleet-api",
+            "fleet-control",
+            "fleet-core",
+            "fleet-definition",
+            "fleet-manifest",
+            "fleet-proto",
+            "fleet-runtime",
+            "fleet-text",
+            "fleet-types",
+        ],
+    ),
+    (
         "fleet-ingress",
         &[
             "fleet-types",
@@ -161,6 +175,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-api",
             "fleet-tasks",
             "fleet-models",
+            "fleet-bots",
             "fleet-ingress",
         ],
     ),

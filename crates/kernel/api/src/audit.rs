@@ -20,7 +20,7 @@ use super::{Api, paging::Page, store::Store};
 
 /// Lets the audit name what a call changes. The request itself may state whole definitions, and
 /// most of their fields stay as they are.
-pub(super) fn name_changes(fleet: &FleetName, fleet_fields: &[String], effects: &[ChangeEffect]) {
+pub fn name_changes(fleet: &FleetName, fleet_fields: &[String], effects: &[ChangeEffect]) {
     let mut subjects: BTreeSet<String> = effects.iter().map(|it| it.agent.clone()).collect();
     if !fleet_fields.is_empty() || subjects.is_empty() {
         subjects.insert(resource::fleet(fleet));

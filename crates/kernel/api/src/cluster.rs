@@ -177,9 +177,7 @@ impl Api {
             .chain(self.platform.budget_problems(state, caller, &counts.with_agent_budgets))
             .chain(crate::status::held_fleets::find(state, &self.observed, caller))
             .chain(self.uncopied_problems(state, caller))
-            .chain(self.waiting_problems(state, caller))
             .chain(self.platform.problems(state, caller))
-            .chain(self.shared_bots.find(state, &self.runtimes, caller))
             .collect()
     }
 

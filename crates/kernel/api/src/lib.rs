@@ -4,10 +4,11 @@
 //! A method parses its request, then reads the state with [`Store::read`] or commits a command
 //! with [`Store::change`]. Read `token.rs` first, which is a simple service.
 //!
-//! - `backup/`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`
-//!   and `join.rs` are the services, with `grant.rs`, `audit.rs`, and `usage.rs`.
-//! - `erasures.rs` remembers erased and blocked guests for the nodes of bots.
-//! - `hosting/` has the owner's form of a bot, and copies, suspends and sums up fleets.
+//! The crates `fleet_tasks`, `fleet_models` and `fleet_bots` add further services, and build on the
+//! public items here.
+//!
+//! - `backup/`, `cluster.rs`, `node/`, `fleet.rs`, `agent/`, `home.rs`, `event.rs`, `token.rs`,
+//!   `join.rs`, `grant.rs` and `audit.rs` are the services.
 //! - `manifest/` plans, applies and exports manifests, as a client of the other services.
 //! - `models.rs` checks the model routes in definitions, and `key_trials.rs` tries their keys.
 //! - `review/` finds the keys and the files that a runtime would refuse or ignore.
@@ -24,7 +25,6 @@ pub mod budgets;
 mod change;
 mod cluster;
 mod domain;
-mod erasures;
 mod event;
 mod files;
 mod fleet;
@@ -32,7 +32,6 @@ mod grant;
 mod home;
 mod home_files;
 mod home_waits;
-mod hosting;
 mod interruption;
 mod join;
 mod key_trials;
@@ -76,7 +75,10 @@ use fleet_types::limits;
 use tokio::sync::watch;
 use tonic::{codec::CompressionEncoding, service::RoutesBuilder};
 
-pub use crate::agent::{features::takes_messages, logs::unmasked};
+pub use crate::{
+    agent::{features::takes_messages, logs::unmasked, sharing::SHARING_REMEDY},
+    audit::name_changes,
+};
 use crate::{
     status::{notifier, overview},
     store::Store,
@@ -120,8 +122,6 @@ pub struct Api {
     pub board: Arc<overview::Board>,
     /// The results of the latest notifications.
     pub deliveries: Arc<notifier::Deliveries>,
-    /// The agents whose guests are not kept apart.
-    pub shared_bots: status::shared_bots::SharedBots,
     /// The schemas that the nodes have sent for the configurations of their runtimes.
     pub schemas: review::Schemas,
     /// The open challenge and the logins under way at the cluster's domain.
@@ -185,7 +185,6 @@ pub fn add_services(routes: &mut RoutesBuilder, api: &Arc<Api>) {
         node_service_server::NodeServiceServer,
         fleet_service_server::FleetServiceServer,
         home_service_server::HomeServiceServer,
-        hosting_service_server::HostingServiceServer,
         change_service_server::ChangeServiceServer,
         secret_service_server::SecretServiceServer,
         backup_service_server::BackupServiceServer,

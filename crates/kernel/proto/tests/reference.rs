@@ -23,6 +23,7 @@ const PUBLIC_ERRORS: &[&str] = &[
     "crates/kernel/api/src",
     "crates/platform/tasks/src",
     "crates/platform/models/src",
+    "crates/platform/bots/src",
     "crates/kernel/manifest/src/apply",
     "crates/kernel/manifest/src/plan",
     "crates/kernel/manifest/src/refusal.rs",

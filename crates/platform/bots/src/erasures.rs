@@ -2,9 +2,13 @@
 //!
 //! [`RecordErasure`] and [`RecordProtection`] have the rules.
 
-use fleet_control::auth::{
-    sealing::{open_guest, seal_guest},
-    secrets::{erasure_key, hash_guest},
+use fleet_api::{Api, store::Store};
+use fleet_control::{
+    auth::{
+        sealing::{open_guest, seal_guest},
+        secrets::{erasure_key, hash_guest},
+    },
+    proposer::Proposer,
 };
 use fleet_core::{
     Operation, State,
@@ -20,8 +24,6 @@ use fleet_proto::{
 };
 use fleet_types::{AgentId, AgentName, limits::ERASED_IDS_MAX};
 use tonic::Status;
-
-use crate::Api;
 
 /// Longest id of a protected guest, which is more than the API lets an owner state.
 const GUEST_BYTES_MAX: usize = 1_024;
@@ -58,7 +60,24 @@ fn show_protection(key: &[u8; 32], protection: &Protection) -> Result<GuestProte
     })
 }
 
-impl Api {
+/// Answers the nodes of bots about erased and protected guests.
+pub struct Erasures {
+    store: Store,
+    proposer: Proposer,
+    /// The key from which each fleet's key for erasures is derived.
+    root_key: [u8; 32],
+}
+
+impl Erasures {
+    /// Takes the parts of a voter's API that erasures use.
+    pub fn new(api: &Api) -> Self {
+        Self {
+            store: api.store.clone(),
+            proposer: api.proposer.clone(),
+            root_key: api.secrets.agent_token_key,
+        }
+    }
+
     /// Remembers an erasure, unless a voter is too old for that.
     ///
     /// # Errors
@@ -71,7 +90,7 @@ impl Api {
         if request.erasure == 0 || request.guests.len() > ERASED_IDS_MAX {
             return Err(Status::invalid_argument("the erasure has no number, or too many ids"));
         }
-        let key: [u8; 32] = erasure_key(&self.secrets.agent_token_key, &bot.fleet);
+        let key: [u8; 32] = erasure_key(&self.root_key, &bot.fleet);
         let mut guests: Vec<u64> = request.guests.iter().map(|it| hash_guest(&key, it)).collect();
         guests.sort_unstable();
         guests.dedup();
@@ -91,7 +110,7 @@ impl Api {
         bot: &AgentId,
         request: &RecordProtectionRequest,
     ) -> Result<RecordProtectionResponse, Status> {
-        let key: [u8; 32] = erasure_key(&self.secrets.agent_token_key, &bot.fleet);
+        let key: [u8; 32] = erasure_key(&self.root_key, &bot.fleet);
         let protection = request.protection.as_ref().and_then(|it| parse_protection(&key, bot, it));
         let record = RecordProtection {
             fleet: bot.fleet.clone(),
@@ -120,7 +139,7 @@ impl Api {
             (erased.map(put_erased).collect(), protections.cloned().collect::<Vec<Protection>>())
         };
         let (erased, protections) = self.store.read(list).await?;
-        let key: [u8; 32] = erasure_key(&self.secrets.agent_token_key, &bot.fleet);
+        let key: [u8; 32] = erasure_key(&self.root_key, &bot.fleet);
         let protections = protections.iter().map(|it| show_protection(&key, it));
         let protections: Vec<GuestProtection> = protections.collect::<Result<_, Status>>()?;
         Ok(ListErasuresResponse { key: key.into(), erased, protections })

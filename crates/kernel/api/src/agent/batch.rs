@@ -21,7 +21,7 @@ use crate::{Api, store::idempotency};
 
 impl Api {
     /// Makes fleets and agents, all or none, and answers the agents in the order of the requests.
-    pub(crate) async fn create_together(
+    pub async fn create_together(
         &self,
         mut request: CreateFleetsAndAgentsRequest,
     ) -> Result<Vec<Agent>, Status> {

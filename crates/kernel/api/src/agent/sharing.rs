@@ -9,8 +9,8 @@ use tonic::Status;
 use crate::Api;
 
 /// The ways to end the sharing, or to accept it.
-pub(crate) const REMEDY: &str = "move the channels from `config` to `bot.channels`, or add \
-                                 `fleet-cluster: {people_trust_each_other: true}` to `config`";
+pub const SHARING_REMEDY: &str = "move the channels from `config` to `bot.channels`, or add \
+                                  `fleet-cluster: {people_trust_each_other: true}` to `config`";
 
 impl Api {
     fn shared_by_people(&self, fleet_config: &str, spec: &AgentSpec) -> Vec<&str> {
@@ -43,7 +43,7 @@ impl Api {
             return Ok(());
         }
         let shared: String = shared.join(" and ");
-        let why = format!("admits several people, who would share {shared}: {REMEDY}");
+        let why = format!("admits several people, who would share {shared}: {SHARING_REMEDY}");
         let field =
             if spec.config.is_empty() { "fleet.config_json" } else { "agent.spec.config_json" };
         Err(invalid_field("CONFIG_INVALID", field, "", why))

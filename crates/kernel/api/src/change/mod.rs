@@ -115,7 +115,7 @@ impl Api {
     }
 
     /// Runs the checks of an update on a new definition of one agent, and changes nothing.
-    pub(crate) async fn check_update(&self, fleet: &FleetName, agent: Agent) -> Result<(), Status> {
+    pub async fn check_update(&self, fleet: &FleetName, agent: Agent) -> Result<(), Status> {
         let fleet = v1::Fleet { limits: None, ..self.fleet(fleet.clone()).await? };
         let options = Options { agents_only: true, validate_only: true, ..Options::default() };
         self.update(fleet, vec![agent], &UpdateAgentRequest::default(), options).await.map(drop)
@@ -185,7 +185,7 @@ impl Default for ChangeTurns {
 
 impl ChangeTurns {
     /// Returns the lock of a fleet, which some other fleets share.
-    pub(super) fn of(&self, fleet: &FleetName) -> &tokio::sync::Mutex<()> {
+    pub fn of(&self, fleet: &FleetName) -> &tokio::sync::Mutex<()> {
         &self.0[fleet.as_str().bytes().map(usize::from).sum::<usize>() % self.0.len()]
     }
 }

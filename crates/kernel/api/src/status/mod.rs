@@ -12,7 +12,7 @@
 //! - `held_fleets.rs` names the fleets that have reached their share of a node.
 //! - `route_problems.rs` finds the problems about model routes.
 //! - `runtime_problems.rs` compares the runtime definitions of the nodes.
-//! - `shared_bots.rs` finds agents whose guests are not kept apart.
+//! - `guest_problems.rs` finds the bots that fail some of their guests.
 //! - `absences.rs` finds the agents that have not served for long.
 //! - `returns.rs` remembers when agents served again after a loss.
 //! - `platform.rs` asks the crates of the platform for their problems.
@@ -44,13 +44,12 @@ pub(crate) mod remedies;
 pub(crate) mod returns;
 pub(crate) mod route_problems;
 pub(crate) mod runtime_problems;
-pub(crate) mod shared_bots;
 pub(crate) mod sick_nodes;
 mod uncopied;
 pub(crate) mod voter_problems;
 
 pub use self::{
-    notifier::{Deliveries, Life, Note, cut, takes_texts},
+    notifier::{Deliveries, Life, Note, cut, hears_calls, takes_texts, waits_of},
     overview::Board,
     platform::PlatformStatus,
     problems::{about, problem},

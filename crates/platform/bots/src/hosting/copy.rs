@@ -19,7 +19,7 @@ use fleet_proto::{
 use fleet_types::FleetName;
 use tonic::{Code, Status};
 
-use crate::Api;
+use super::Service;
 
 /// Endings of the names of variables that usually hold credentials.
 const SECRET_ENDINGS: [&str; 4] = ["TOKEN", "KEY", "SECRET", "PASSWORD"];
@@ -186,7 +186,7 @@ fn check_channels(request: &CopyFleetRequest, planned: &PlannedFleet) -> Result<
     Err(invalid_field("BOT_INVALID", "owner_ids", unknown, why))
 }
 
-impl Api {
+impl Service {
     pub(super) async fn copy(
         &self,
         request: CopyFleetRequest,
@@ -195,9 +195,9 @@ impl Api {
         let id = &request.fleet_id;
         let name: FleetName =
             id.parse().map_err(|e| invalid_field("INVALID_NAME", "fleet_id", id, e))?;
-        let runtimes = self.runtimes.names().filter_map(|name| self.runtimes.get(name));
+        let runtimes = self.api.runtimes.names().filter_map(|name| self.api.runtimes.get(name));
         let secret_forms = runtimes.filter_map(|it| it.outline().secret_references).collect();
-        let copied = self.store.read(|state| {
+        let copied = self.api.store.read(|state| {
             check_unused(state, &name)?;
             let mut copier = Copier {
                 state,
@@ -216,8 +216,8 @@ impl Api {
             request_id: request.request_id,
             allow_overcommit: request.allow_overcommit,
         };
-        self.create_together(creation).await?;
-        let summary = self.raft.read(|state| self.summary(state, &name));
+        self.api.create_together(creation).await?;
+        let summary = self.api.raft.read(|state| self.summary(state, &name));
         Ok(CopyFleetResponse { summary, warnings: warnings.into_iter().collect() })
     }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fleet_api::name_changes;
 use fleet_control::{
     auth::{
         keyring::Keyring,
@@ -29,8 +30,10 @@ use fleet_types::{
 use prost::Message;
 use tonic::Status;
 
-use super::form::{Found, credentials, excludes_visitors, find};
-use crate::{Api, audit};
+use super::{
+    Service,
+    form::{Found, credentials, excludes_visitors, find},
+};
 
 /// New values of secrets, in plain text.
 type Values = BTreeMap<SecretName, String>;
@@ -195,7 +198,7 @@ fn encrypt(state: &State, keys: &Keyring, fleet: &FleetName, values: Values) -> 
     values.into_iter().map(set).collect()
 }
 
-impl Api {
+impl Service {
     /// Commits an edit, and returns whether the edit has changed anything.
     pub(super) async fn commit_edit(
         &self,
@@ -203,21 +206,21 @@ impl Api {
         request: &EditBotRequest,
     ) -> Result<bool, Status> {
         // The log has the fingerprint, and a plain hash would let its readers guess a password.
-        let fingerprint = keyed_number(&self.secrets.agent_token_key, &request.encode_to_vec());
+        let fingerprint = keyed_number(&self.api.secrets.agent_token_key, &request.encode_to_vec());
         let key = resource::parse_request_id(&request.request_id)?;
         let key = key.map(|id| Idempotency { id, fingerprint });
         let known = |state: &State| Some(state.requests().get(&key.as_ref()?.id)?.fingerprint);
-        if self.store.read(known).await? == Some(fingerprint) {
+        if self.api.store.read(known).await? == Some(fingerprint) {
             return Ok(true);
         }
         let Some(Parsed { mut command, values, keys, agent }) =
-            self.raft.read(|state| parse(state, id, request))?
+            self.api.raft.read(|state| parse(state, id, request))?
         else {
             return Ok(false);
         };
         let bytes = SMALL + agent.encoded_len() + request.encoded_len();
         if !keys.is_empty() {
-            Box::pin(self.check_update(&id.fleet, agent)).await?;
+            Box::pin(self.api.check_update(&id.fleet, agent)).await?;
         }
         let of_keys = keys.iter().map(|key| format!("spec.bot.{}", key.as_str()));
         let fields = of_keys.chain(values.keys().map(fleet_core::model::secret_value_part));
@@ -226,14 +229,14 @@ impl Api {
             fields: fields.collect(),
             ..Default::default()
         };
-        audit::name_changes(&id.fleet, &[], &[effect]);
-        let keyring = self.secrets.sealing.clone();
+        name_changes(&id.fleet, &[], &[effect]);
+        let keyring = self.api.secrets.sealing.clone();
         let build: Build = Box::new(move |draft| {
             command.secrets =
                 encrypt(draft.planner.state(), &keyring, &command.agent.fleet, values);
             Ok(Operation::EditBot(command))
         });
-        self.proposer.commit(key, bytes, build).await?;
+        self.api.proposer.commit(key, bytes, build).await?;
         Ok(true)
     }
 }

@@ -12,7 +12,7 @@ use fleet_proto::{
 use fleet_types::{AgentId, SecretName};
 use tonic::{Code, Status};
 
-use crate::Api;
+use super::Service;
 
 /// A bot with the settings that are asked for.
 pub(super) struct Found<'a> {
@@ -121,8 +121,8 @@ fn show(state: &State, id: &AgentId) -> Result<v1::BotForm, Status> {
     })
 }
 
-impl Api {
+impl Service {
     pub(super) async fn form(&self, id: &AgentId) -> Result<v1::BotForm, Status> {
-        self.store.read(|state| show(state, id)).await?
+        self.api.store.read(|state| show(state, id)).await?
     }
 }

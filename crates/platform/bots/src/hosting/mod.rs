@@ -8,6 +8,9 @@ mod edit;
 mod form;
 mod summary;
 
+use std::sync::Arc;
+
+use fleet_api::Api;
 use fleet_control::auth::caller::Caller;
 use fleet_core::{Operation, commands::SetSuspension};
 use fleet_proto::{
@@ -17,10 +20,14 @@ use fleet_proto::{
 };
 use tonic::Status;
 
-use crate::Api;
+/// Serves `HostingService`.
+pub(crate) struct Service {
+    /// The whole API, because an edit or a copy must pass all checks of an update or a creation.
+    pub(crate) api: Arc<Api>,
+}
 
 #[fleet_proto::service]
-impl HostingService for Api {
+impl HostingService for Service {
     async fn get_bot_form(
         &self,
         request: v1::GetBotFormRequest,
@@ -31,7 +38,7 @@ impl HostingService for Api {
 
     async fn edit_bot(&self, request: v1::EditBotRequest) -> Result<v1::EditBotResponse, Status> {
         let id = resource::parse_agent("name", &request.name)?;
-        let _turn = self.change_turns.of(&id.fleet).lock().await;
+        let _turn = self.api.change_turns.of(&id.fleet).lock().await;
         let unchanged = !self.commit_edit(&id, &request).await?;
         Ok(v1::EditBotResponse { form: Some(self.form(&id).await?), unchanged })
     }
@@ -41,11 +48,17 @@ impl HostingService for Api {
         request: v1::UndoBotEditRequest,
     ) -> Result<v1::UndoBotEditResponse, Status> {
         let id = resource::parse_agent("name", &request.name)?;
-        let _turn = self.change_turns.of(&id.fleet).lock().await;
-        if !self.store.is_done(&request.request_id, &request).await? {
-            let undo =
-                self.store.read(|state| form::undo(state, &id, request.change_number)).await??;
-            self.store.change(&request.request_id, &request, Operation::SteerChange(undo)).await?;
+        let _turn = self.api.change_turns.of(&id.fleet).lock().await;
+        if !self.api.store.is_done(&request.request_id, &request).await? {
+            let undo = self
+                .api
+                .store
+                .read(|state| form::undo(state, &id, request.change_number))
+                .await??;
+            self.api
+                .store
+                .change(&request.request_id, &request, Operation::SteerChange(undo))
+                .await?;
         }
         Ok(v1::UndoBotEditResponse { form: Some(self.form(&id).await?) })
     }
@@ -64,7 +77,7 @@ impl HostingService for Api {
         let fleet = resource::parse_fleet("name", &request.name)?;
         let message = Some(parse_notice("message", &request.message)?);
         let operation = Operation::SetSuspension(SetSuspension { fleet, message });
-        self.store.change(&request.request_id, &request, operation).await?;
+        self.api.store.change(&request.request_id, &request, operation).await?;
         Ok(v1::SuspendFleetResponse {})
     }
 
@@ -74,7 +87,7 @@ impl HostingService for Api {
     ) -> Result<v1::ResumeFleetResponse, Status> {
         let fleet = resource::parse_fleet("name", &request.name)?;
         let operation = Operation::SetSuspension(SetSuspension { fleet, message: None });
-        self.store.change(&request.request_id, &request, operation).await?;
+        self.api.store.change(&request.request_id, &request, operation).await?;
         Ok(v1::ResumeFleetResponse {})
     }
 

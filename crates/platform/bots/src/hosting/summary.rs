@@ -2,6 +2,7 @@
 
 use std::ops::Bound;
 
+use fleet_api::{budgets::Standing, paging::Page};
 use fleet_control::auth::caller::Caller;
 use fleet_core::{Agent, Desired, Lifecycle, Rejection, State, model::TokenCounts, usage_on};
 use fleet_proto::{
@@ -14,7 +15,7 @@ use fleet_runtime::clock;
 use fleet_types::{Day, FleetName};
 use tonic::Status;
 
-use crate::{Api, budgets::Standing, paging::Page};
+use super::Service;
 
 /// Returns the usage of the month before `today`, whose days move into its sum one by one.
 fn last_month(state: &State, fleet: &FleetName, today: Day) -> TokenCounts {
@@ -24,14 +25,14 @@ fn last_month(state: &State, fleet: &FleetName, today: Day) -> TokenCounts {
     days.chain(usage_on(state.monthly_usage(), first, Some(fleet))).map(|it| it.total()).sum()
 }
 
-impl Api {
+impl Service {
     fn count_in(&self, state: &State, agent: &Agent, summary: &mut FleetSummary) {
         summary.agents += 1;
         if agent.desired == Desired::Stopped {
             summary.stopped += 1;
             return;
         }
-        let found = self.observed.condition(state, agent, &self.leases, &self.meters);
+        let found = self.api.observed.condition(state, agent, &self.api.leases, &self.api.meters);
         if found.is_serving() {
             summary.serving += 1;
         } else if summary.reason == 0 {
@@ -43,7 +44,7 @@ impl Api {
     pub(super) fn summary(&self, state: &State, name: &FleetName) -> Option<FleetSummary> {
         let fleet = state.fleets().get(name)?;
         let today = Day::of(clock::cluster_now());
-        let spent = self.meters.ledger.spending(state, name, today).of(None);
+        let spent = self.api.meters.ledger.spending(state, name, today).of(None);
         let budgets = fleet.models.budgets().collect();
         let suspension = state.suspension(name);
         let mut summary = FleetSummary {
@@ -85,12 +86,12 @@ impl Api {
             let names = state.fleets().range((start, Bound::Unbounded)).map(|(name, _)| name);
             names.filter(is_listed).cloned().collect()
         };
-        let names = self.store.read(list).await?;
+        let names = self.api.store.read(list).await?;
         if let Some(name) = only.filter(|_| names.is_empty()) {
             return Err(from_rejection(&Rejection::FleetUnknown(name)));
         }
         // Read one fleet at a time, because commands wait while the state is read.
-        page.fill(names.iter().filter_map(|name| self.raft.read(|it| self.summary(it, name))));
+        page.fill(names.iter().filter_map(|name| self.api.raft.read(|it| self.summary(it, name))));
         let (summaries, next_page_token) = page.finish(|summary| &summary.name);
         Ok(ListFleetSummariesResponse { summaries, next_page_token })
     }

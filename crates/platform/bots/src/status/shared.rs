@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use fleet_api::{SHARING_REMEDY, status::problem};
 use fleet_control::auth::caller::Caller;
 use fleet_core::{Desired, State};
 use fleet_definition::{Runtimes, config_merge};
@@ -14,9 +15,6 @@ use fleet_proto::{problems::reasons, resource, v1::Problem};
 use fleet_text::words::some_of;
 use fleet_types::AgentId;
 use tokio::time::Instant;
-
-use super::problems::problem;
-use crate::agent::sharing::REMEDY;
 
 /// Least time between two searches, because the status is computed several times a second.
 const SEARCH_PAUSE: Duration = Duration::from_secs(10);
@@ -67,7 +65,7 @@ impl Search {
 
 impl SharedBots {
     /// Returns one problem for each kind of sharing among the agents that a caller sees.
-    pub(crate) fn find(&self, state: &State, runtimes: &Runtimes, caller: &Caller) -> Vec<Problem> {
+    pub fn find(&self, state: &State, runtimes: &Runtimes, caller: &Caller) -> Vec<Problem> {
         let mut search = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if search.at.is_none_or(|at| at.elapsed() >= SEARCH_PAUSE) {
             search.repeat(state, runtimes);
@@ -77,7 +75,10 @@ impl SharedBots {
             let subject = resource::agent(seen().next()?);
             let names = some_of(&Vec::from_iter(seen().map(ToString::to_string)));
             let message = format!("several people can write to {names}, and they share {shared}");
-            Some(Problem { subject, ..problem(reasons::GUESTS_NOT_SEPARATED, message, REMEDY) })
+            Some(Problem {
+                subject,
+                ..problem(reasons::GUESTS_NOT_SEPARATED, message, SHARING_REMEDY)
+            })
         };
         search.agents.iter().filter_map(describe).collect()
     }

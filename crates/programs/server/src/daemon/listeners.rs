@@ -271,6 +271,7 @@ impl Daemon {
             fleet_api::add_services(&mut api, &voter.api);
             voter.tasks.add_services(&mut api);
             fleet_models::add_services(&mut api, &voter.api);
+            fleet_bots::add_services(&mut api, &voter.api);
             api.add_service(LeaderServiceServer::from_arc(leader.clone()));
             let proving = leader.clone().stay_current(services.confirmed.clone());
             fleet_runtime::spawn(self.stop.clone().run_until_cancelled_owned(proving));

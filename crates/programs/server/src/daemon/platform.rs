@@ -3,7 +3,11 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use fleet_api::status::PlatformStatus;
-use fleet_control::{auth::caller::Caller, leader::Meters};
+use fleet_bots::status::SharedBots;
+use fleet_control::{
+    auth::{caller::Caller, keyring::Keyring},
+    leader::{Leader, Meters, Observed},
+};
 use fleet_core::State;
 use fleet_definition::Runtimes;
 use fleet_proto::v1::{ClusterStatus, Problem};
@@ -11,8 +15,23 @@ use fleet_types::FleetName;
 
 /// Everything that the platform's finders of problems read, besides the state.
 pub(super) struct Finders {
-    pub(super) runtimes: Runtimes,
-    pub(super) meters: Arc<Meters>,
+    runtimes: Runtimes,
+    observed: Arc<Observed>,
+    meters: Arc<Meters>,
+    keys: Keyring,
+    shared_bots: SharedBots,
+}
+
+impl Finders {
+    pub(super) fn new(leader: &Leader) -> Self {
+        Self {
+            runtimes: leader.runtimes.clone(),
+            observed: leader.observed.clone(),
+            meters: leader.meters.clone(),
+            keys: leader.secrets.sealing.clone(),
+            shared_bots: SharedBots::default(),
+        }
+    }
 }
 
 impl PlatformStatus for Finders {
@@ -27,10 +46,13 @@ impl PlatformStatus for Finders {
     }
 
     fn problems(&self, state: &State, caller: &Caller) -> Vec<Problem> {
-        let mut found: Vec<Problem> = fleet_tasks::status::undelivered_results(state, caller);
+        let mut found: Vec<Problem> =
+            fleet_bots::status::waiting_guests(state, &self.observed, &self.keys, caller);
+        found.extend(fleet_tasks::status::undelivered_results(state, caller));
         found.extend(fleet_models::status::ending_models(state, &self.meters, caller));
         found.extend(fleet_tasks::status::problems(state, &self.runtimes, caller));
         found.extend(fleet_tasks::status::webhooks::problems(state, caller));
+        found.extend(self.shared_bots.find(state, &self.runtimes, caller));
         found
     }
 

@@ -123,13 +123,9 @@ impl Daemon {
             change_turns: Default::default(),
             board: Default::default(),
             deliveries: Default::default(),
-            shared_bots: Default::default(),
             schemas: Default::default(),
             site: Default::default(),
-            platform: Box::new(Finders {
-                runtimes: leader.runtimes.clone(),
-                meters: leader.meters.clone(),
-            }),
+            platform: Box::new(Finders::new(leader)),
         }
     }
 

@@ -7,6 +7,7 @@ use std::{
 };
 
 use fleet_api::Api;
+use fleet_bots::Erasures;
 use fleet_control::{
     auth::{
         gate::hops,
@@ -50,6 +51,7 @@ const CHECKING_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Service {
     api: Arc<Api>,
     tasks: Arc<Tasks>,
+    erasures: Erasures,
     routes: Arc<Routes>,
     rates: Mutex<Rates>,
 }
@@ -83,7 +85,7 @@ fn idempotency(request_id: &str) -> Result<Option<Idempotency>, Status> {
 
 impl Service {
     pub(crate) fn new(api: Arc<Api>, tasks: Arc<Tasks>, routes: Arc<Routes>) -> Self {
-        Self { api, tasks, routes, rates: Mutex::default() }
+        Self { erasures: Erasures::new(&api), api, tasks, routes, rates: Mutex::default() }
     }
 
     /// Returns a client for the leader; none if this node leads. A call is passed on only once.
@@ -301,7 +303,7 @@ impl InboxService for Service {
         let recording = async {
             match self.leader(&request)? {
                 Some(mut it) => Ok(it.record_erasure(forwarded(asked.clone())).await?.into_inner()),
-                None => self.api.record_erasure(&bot, asked).await,
+                None => self.erasures.record_erasure(&bot, asked).await,
             }
         };
         self.until_election(Box::pin(recording)).await
@@ -318,7 +320,7 @@ impl InboxService for Service {
                 Some(mut it) => {
                     Ok(it.record_protection(forwarded(asked.clone())).await?.into_inner())
                 }
-                None => self.api.record_protection(&bot, asked).await,
+                None => self.erasures.record_protection(&bot, asked).await,
             }
         };
         self.until_election(Box::pin(recording)).await
@@ -333,7 +335,7 @@ impl InboxService for Service {
         let listing = async {
             match self.leader(&request)? {
                 Some(mut it) => Ok(it.list_erasures(forwarded(asked.clone())).await?.into_inner()),
-                None => self.api.list_erasures(&bot, &asked.earlier_agent).await,
+                None => self.erasures.list_erasures(&bot, &asked.earlier_agent).await,
             }
         };
         self.until_election(Box::pin(listing)).await

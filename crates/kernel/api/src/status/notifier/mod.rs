@@ -46,7 +46,7 @@ pub use message::{Life, Note, cut};
 pub(crate) use outages::watch_majority;
 pub(crate) use telling::keep_telling;
 use tonic::{Code, Status};
-pub(crate) use waiting::{hears_calls, waits_of};
+pub use waiting::{hears_calls, waits_of};
 
 use self::{delivery::Failure, message::Message};
 use crate::Api;

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use fleet_client::connect_node;
-use fleet_control::auth::gate::HOPS_HEADER;
+use fleet_control::{auth::gate::HOPS_HEADER, leader::Observed};
 use fleet_core::{
     Agent, State,
     model::{Notifier, ToldProblem},
@@ -35,9 +35,9 @@ const NAMING_MAX: Duration = Duration::from_secs(5);
 const LISTED_MAX: u8 = 20;
 
 /// Returns the number of a bot's waiting guests, and the beginning of the latest wait.
-pub(crate) fn waits_of(api: &Api, agent: &Agent) -> Option<(u64, Timestamp)> {
+pub fn waits_of(observed: &Observed, agent: &Agent) -> Option<(u64, Timestamp)> {
     agent.spec.bot.as_ref()?;
-    api.observed.report_on(agent, |report| {
+    observed.report_on(agent, |report| {
         let all = report.channels.iter().flat_map(|it| &it.delivery);
         let latest = all.clone().filter_map(|it| it.wait_time).map(time_of).max()?;
         Some((all.map(|it| u64::from(it.waiting_guests)).sum(), latest))
@@ -46,7 +46,7 @@ pub(crate) fn waits_of(api: &Api, agent: &Agent) -> Option<(u64, Timestamp)> {
 
 /// Returns whether a notifier hears of a fleet's guests. Those of the cluster stand in for a fleet
 /// that has none.
-pub(crate) fn hears_calls(state: &State, notifier: &Notifier, fleet: &FleetName) -> bool {
+pub fn hears_calls(state: &State, notifier: &Notifier, fleet: &FleetName) -> bool {
     notifier
         .fleet
         .as_ref()
@@ -120,7 +120,9 @@ impl Heard {
         };
         let mut notes = Vec::new();
         let mut told = Vec::new();
-        for (agent, (count, since)) in agents.filter_map(|it| Some((it, waits_of(api, it)?))) {
+        for (agent, (count, since)) in
+            agents.filter_map(|it| Some((it, waits_of(&api.observed, it)?)))
+        {
             let subject = resource::agent(&agent.id);
             let is_known = self.0.iter().any(|it| it.subject == subject && it.since >= since);
             if is_known || notes.len() == BOTS_MAX || !hears_calls(state, notifier, &agent.id.fleet)
