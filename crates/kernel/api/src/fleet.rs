@@ -33,10 +33,20 @@ use tonic::Status;
 use super::{
     Api,
     paging::Page,
-    secret::parse_names,
     status::route_problems,
     store::{idempotency, is_made_by},
 };
+
+/// Reads the names of the secrets that a fleet's agents get, and sorts them.
+fn parse_names(field: &str, names: &[String]) -> Result<Vec<SecretName>, Status> {
+    let parse = |name: &String| {
+        name.parse().map_err(|error| invalid_field("INVALID_NAME", field, name, error))
+    };
+    let mut parsed = names.iter().map(parse).collect::<Result<Vec<SecretName>, Status>>()?;
+    parsed.sort();
+    parsed.dedup();
+    Ok(parsed)
+}
 
 /// The defaults that a fleet gives its agents.
 #[derive(Clone, Default)]

@@ -7,6 +7,7 @@ use fleet_control::leader::homes::copies::{Found, ReadPermit, home_source};
 use fleet_core::{
     AcceptHome, Agent, FleetRejection, NodeStatus, Operation, PurgeHome, Rejection, State,
     commands::{NoteWrites, WritesNote},
+    model::ReplacementStage,
     scheduler::pending::waits_for_home,
 };
 use fleet_proto::{
@@ -18,7 +19,7 @@ use fleet_proto::{
         self, AcceptHomeRequest, AcceptHomeResponse, ExportHomeRequest, ExportHomeResponse,
         HomeCopy, HomeState, ImportHomeRequest, ImportHomeResponse, ListHomesRequest,
         ListHomesResponse, PurgeHomeRequest, PurgeHomeResponse, RestoreHomeRequest,
-        RestoreHomeResponse, home_service_server::HomeService,
+        RestoreHomeResponse, home_replacement::Stage, home_service_server::HomeService,
     },
 };
 use fleet_types::{AgentId, NodeId, Timestamp, units::rounded_size};
@@ -30,7 +31,7 @@ use futures::{
 use tokio::sync::oneshot;
 use tonic::{Code, Status, Streaming, transport::Channel};
 
-use super::{Api, home_waits::HomeWait};
+use super::{Api, home_waits::HomeWait, node_names::node_name};
 
 /// Longest time to wait for a node's list of HOMEs.
 pub(crate) const LIST_MAX: Duration = Duration::from_secs(5);
@@ -59,6 +60,29 @@ fn shown(node: NodeId, name: &str, point: &Point, current: bool) -> HomeState {
         bytes: point.bytes,
         current,
     }
+}
+
+/// Adds the latest replacement of its HOME to an agent.
+fn show_replacement(state: &State, agent: &Agent, shown: &mut v1::Agent) {
+    let Some(progress) = agent.replacement.as_ref().map(|it| it.progress.clone()) else { return };
+    let stage = match progress.stage {
+        ReplacementStage::Installing => Stage::Installing,
+        ReplacementStage::Copying => Stage::Copying,
+        ReplacementStage::Done => Stage::Done,
+        ReplacementStage::Uncopied => Stage::Uncopied,
+        ReplacementStage::Failed => Stage::Failed,
+    };
+    if stage == Stage::Installing && shown.state_message.is_empty() {
+        shown.state_message = "its HOME is being replaced".into();
+    }
+    shown.home_replacement = Some(v1::HomeReplacement {
+        stage: stage.into(),
+        node_display_name: progress.node.map(|node| node_name(state, node)).unwrap_or_default(),
+        replaced_state: progress.replaced,
+        code: progress.code,
+        reason: progress.reason,
+        message: progress.message,
+    });
 }
 
 /// Names the other nodes whose copies the leader cannot see, so that nobody accepts a loss that a
@@ -101,7 +125,7 @@ impl Api {
         shown.uncopied_answers = self.copies.uncopied_of(agent);
         shown.newer_home_node =
             agent.writes().newer_on.map(|it| node_name(state, it)).unwrap_or_default();
-        crate::replacement::show(state, agent, shown);
+        show_replacement(state, agent, shown);
         if !waits_for_home(agent) {
             return;
         }
@@ -156,10 +180,6 @@ impl Api {
         })?;
         Ok((agent, host))
     }
-}
-
-pub(crate) fn node_name(state: &State, node: NodeId) -> String {
-    state.nodes().get(&node).map_or_else(|| node.to_string(), |node| node.name.to_string())
 }
 
 /// Returns the bytes that a fleet's bound allows a new HOME, and the refusal for a larger HOME.

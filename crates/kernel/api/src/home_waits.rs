@@ -5,7 +5,7 @@ use fleet_core::{Agent, HomeMode, NodeStatus, State};
 use fleet_proto::{convert::placement::seconds, v1::Problem};
 use fleet_types::{NodeId, Timestamp};
 
-use crate::home::node_name;
+use crate::node_names::node_name;
 
 /// An agent that waits for its HOME, with the best state within reach.
 pub(crate) struct HomeWait<'a> {

@@ -11,10 +11,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use crate::{
-    Api,
-    home::{node_name, refused},
-};
+use crate::{Api, home::refused, node_names::node_name};
 
 /// Longest wait for a copy in a call that the caller may not repeat.
 const BRING_MAX: Duration = Duration::from_secs(20);

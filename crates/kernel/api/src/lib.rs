@@ -15,7 +15,9 @@
 //! - `status/` finds the problems of the cluster, serves the metrics, and sends notifications.
 //! - `wait.rs` awaits agents, changes and purges. `replacement/` replaces HOMEs step by step.
 //! - `domain/` orders the certificate of the cluster's domain, and logs people in.
-//! - `paging.rs` splits lists into pages.
+//! - `paging.rs` splits lists into pages, and `store.rs` reads and changes the state.
+//!
+//! `crates/dev/xtask/src/folders.rs` has the order in which these files may import each other.
 #![forbid(unsafe_code)]
 
 mod agent;
@@ -38,6 +40,7 @@ mod key_trials;
 mod manifest;
 mod models;
 mod node;
+mod node_names;
 pub mod paging;
 mod replacement;
 mod review;

@@ -105,17 +105,6 @@ fn check_caller(state: &State, fleet: &FleetName, name: &SecretName) -> Result<(
     check_secret_authority(state, fleet, name).map_err(|it| from_rejection(&it))
 }
 
-/// Reads the names of the secrets that a fleet's agents get, and sorts them.
-pub(super) fn parse_names(field: &str, names: &[String]) -> Result<Vec<SecretName>, Status> {
-    let parse = |name: &String| {
-        name.parse().map_err(|error| invalid_field("INVALID_NAME", field, name, error))
-    };
-    let mut parsed = names.iter().map(parse).collect::<Result<Vec<SecretName>, Status>>()?;
-    parsed.sort();
-    parsed.dedup();
-    Ok(parsed)
-}
-
 impl Api {
     /// Refuses a call while a node knows only rules before `first`.
     pub(super) fn check_node_rules(&self, first: u32) -> Result<(), Status> {

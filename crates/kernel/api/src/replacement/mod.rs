@@ -1,20 +1,16 @@
-//! Begins and shows the replacements of HOMEs. `steps.rs` carries them through.
+//! Begins the replacements of HOMEs. `steps.rs` carries them through.
 //!
 //! A call checks the new HOME before it commits the record, so that a mistake stops no agent.
 
 mod steps;
 
-use fleet_core::{
-    Agent, Operation, Rejection, State,
-    commands::ReplaceHome,
-    model::{NewHome, ReplacementStage},
-};
+use fleet_core::{Agent, Operation, Rejection, commands::ReplaceHome, model::NewHome};
 use fleet_proto::{
     convert::host::agent_key,
     error::{from_rejection, invalid_field, status},
     host::ListPointsRequest,
     resource,
-    v1::{self, ReplaceHomeRequest, UploadHomeRequest, home_replacement::Stage},
+    v1::{self, ReplaceHomeRequest, UploadHomeRequest},
 };
 use fleet_types::AgentId;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -24,31 +20,8 @@ use tonic::{Code, Status, Streaming};
 pub(crate) use self::steps::keep_carrying;
 use crate::{
     Api,
-    home::{Archive, LIST_MAX, node_name, refused},
+    home::{Archive, LIST_MAX, refused},
 };
-
-/// Adds the latest replacement of its HOME to an agent.
-pub(crate) fn show(state: &State, agent: &Agent, shown: &mut v1::Agent) {
-    let Some(progress) = agent.replacement.as_ref().map(|it| it.progress.clone()) else { return };
-    let stage = match progress.stage {
-        ReplacementStage::Installing => Stage::Installing,
-        ReplacementStage::Copying => Stage::Copying,
-        ReplacementStage::Done => Stage::Done,
-        ReplacementStage::Uncopied => Stage::Uncopied,
-        ReplacementStage::Failed => Stage::Failed,
-    };
-    if stage == Stage::Installing && shown.state_message.is_empty() {
-        shown.state_message = "its HOME is being replaced".into();
-    }
-    shown.home_replacement = Some(v1::HomeReplacement {
-        stage: stage.into(),
-        node_display_name: progress.node.map(|node| node_name(state, node)).unwrap_or_default(),
-        replaced_state: progress.replaced,
-        code: progress.code,
-        reason: progress.reason,
-        message: progress.message,
-    });
-}
 
 /// Returns the id of a new replacement. Hosts take 0 for none.
 fn new_id() -> u64 {

@@ -26,10 +26,7 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-use crate::{
-    Api,
-    home::{node_name, refused},
-};
+use crate::{Api, home::refused, node_names::node_name};
 
 /// Pause between two looks at an agent that stops, or at its copies.
 const POLL: Duration = Duration::from_millis(100);

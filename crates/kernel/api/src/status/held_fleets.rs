@@ -5,7 +5,7 @@ use fleet_core::State;
 use fleet_proto::{problems::reasons, resource, v1::Problem};
 
 use super::problems::{about, problem};
-use crate::home::node_name;
+use crate::node_names::node_name;
 
 /// Returns a problem for each fleet that a pool of some node has lately refused.
 pub(crate) fn find(state: &State, observed: &Observed, caller: &Caller) -> Vec<Problem> {

@@ -13,7 +13,7 @@ use fleet_text::words::duration;
 use fleet_types::{AgentId, NodeId};
 
 use super::problems::problem;
-use crate::{Api, home::node_name};
+use crate::{Api, node_names::node_name};
 
 /// Time for which an acknowledgement without a copy is a problem, in milliseconds. The time is
 /// below the delay of notifiers, so that a single exception wakes nobody.
