@@ -140,6 +140,7 @@ const TABLE: &[(&str, &[&str])] = &[
             "fleet-core",
             "fleet-definition",
             "fleet-manifest",
+            "fleet-models",
             "fleet-proto",
             "fleet-runtime",
             "fleet-text",

@@ -120,7 +120,7 @@ const ORDER: &[(&str, &[&str])] = &[
         ],
     ),
     ("platform/tasks", &["cron", "leader", "service", "calls", "results", "status"]),
-    ("platform/models", &["usage", "actions", "status"]),
+    ("platform/models", &["standing", "usage", "actions", "status"]),
     ("platform/bots", &["hosting", "erasures", "status"]),
     ("platform/ingress", &["backend", "http_api", "proxy", "models", "webhooks"]),
     ("programs/server", &["membership", "access", "inbox", "domain", "daemon", "doctor"]),

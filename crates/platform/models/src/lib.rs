@@ -4,12 +4,14 @@
 //! `fleet_ingress`. The leader counts them in [`fleet_control::leader::Meters`], which belongs to
 //! the kernel because an agent's condition, changes, purges and backups depend on the counts.
 //!
+//! - `standing` compares budgets with the usage.
 //! - `usage` is `UsageService`.
 //! - `actions` collects the actions of agents from the nodes that have logged them.
 //! - [`status`] finds the problems.
 #![forbid(unsafe_code)]
 
 mod actions;
+mod standing;
 pub mod status;
 mod usage;
 
@@ -18,6 +20,8 @@ use fleet_proto::v1::{
     action_service_server::ActionServiceServer, usage_service_server::UsageServiceServer,
 };
 use tonic::{codec::CompressionEncoding, service::RoutesBuilder};
+
+pub use crate::standing::Standing;
 
 /// Adds the services to a listener.
 pub fn add_services(routes: &mut RoutesBuilder, api: &Api) {

@@ -8,7 +8,6 @@ use std::{
 
 use fleet_api::{
     Api,
-    budgets::{Standing, standings},
     paging::{Page, listed_fleet},
     store::Store,
 };
@@ -34,6 +33,8 @@ use fleet_raft::Node;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Day, FleetName, InvalidDate, Month, limits::USAGE_DAYS};
 use tonic::Status;
+
+use crate::standing::{Standing, standings};
 
 /// Returns the days that a request asks for, if the state can give their exact sum.
 fn period(

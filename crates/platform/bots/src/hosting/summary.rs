@@ -2,9 +2,10 @@
 
 use std::ops::Bound;
 
-use fleet_api::{budgets::Standing, paging::Page};
+use fleet_api::paging::Page;
 use fleet_control::auth::caller::Caller;
 use fleet_core::{Agent, Desired, Lifecycle, Rejection, State, model::TokenCounts, usage_on};
+use fleet_models::Standing;
 use fleet_proto::{
     convert::{api::timestamp, condition},
     error::from_rejection,

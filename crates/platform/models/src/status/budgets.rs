@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use fleet_api::{
-    budgets::{Standing, amount, standings},
+    budgets::amount,
     status::{about, problem},
 };
 use fleet_control::{auth::caller::Caller, leader::Ledger};
@@ -14,6 +14,8 @@ use fleet_core::{
 use fleet_proto::{problems::reasons, resource, v1::Problem};
 use fleet_runtime::clock;
 use fleet_types::{Day, FleetName};
+
+use crate::standing::{Standing, standings};
 
 /// Share of a budget from which on `status` warns, in percent.
 const WARNING_PERCENT: u128 = 80;
