@@ -219,6 +219,38 @@ impl Host {
             }
             Ok(response)
         };
-        on_thread(&fleet, tidy).await.map_err(|_| Status::unavailable("the node is stopping"))?
+        tidy_on_thread(&fleet, tidy).await?
+    }
+}
+
+/// Runs the blocking work of [`Host::tidy_home`] on one of the threads of its fleet.
+async fn tidy_on_thread<T: Send + 'static>(
+    fleet: &FleetName,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    on_thread(fleet, work).await.map_err(|_| Status::unavailable("the node is stopping"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::{RwLock, mpsc};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn listings_that_hang_leave_their_fleet_threads_for_acknowledgements() {
+        static GATE: RwLock<()> = RwLock::const_new(());
+        let fleet: FleetName = "listing".parse().unwrap();
+        let closed = GATE.write().await;
+        let (begins, mut begun) = mpsc::channel::<()>(20);
+        for _ in 0..20 {
+            let (fleet, begins) = (fleet.clone(), begins.clone());
+            let hang = move || begins.try_send(()).map(|()| drop(GATE.blocking_read()));
+            fleet_runtime::spawn(async move { tidy_on_thread(&fleet, hang).await });
+        }
+        begun.recv().await.unwrap();
+        let other_work = timeout(Duration::from_secs(30), on_thread(&fleet, || ())).await;
+        drop(closed);
+        assert!(other_work.is_ok());
     }
 }

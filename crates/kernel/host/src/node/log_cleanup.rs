@@ -119,6 +119,8 @@ mod tests {
         for name in ["a.log", "a.log.1", "a.actions", "a.actions.1", "a-2.log"] {
             fs::write(logs.join("f").join(name), "").unwrap();
         }
+        // A crash has interrupted the writing of the masks.
+        fs::write(logs.join("f/a.log.new"), "").unwrap();
         erase(logs, &agent).unwrap();
         assert_eq!(Vec::from_iter(entries(&logs.join("f"))), [logs.join("f/a-2.log")]);
     }
