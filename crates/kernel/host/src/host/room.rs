@@ -11,7 +11,7 @@ use fleet_proto::{
     host::{Assignment, DiskUser, TidyHomeRequest, TidyHomeResponse, tidy_home_request::Action},
     v1::HomeFile,
 };
-use fleet_runtime::shares::on_thread;
+use fleet_runtime::shares::{Queue, Turn, on_thread};
 use fleet_types::{AgentId, FleetName};
 use tokio::{task::spawn_blocking, time::timeout};
 use tonic::{Code, Status};
@@ -21,6 +21,10 @@ use crate::{
     homes::table::{NodeHomes, Replacing},
     host::Host,
 };
+
+/// The turns for listing and removing files. Such work walks whole trees, so it gets only two of a
+/// fleet's threads, which the fleet's acknowledgements need, too.
+static TIDYING: Queue = Queue::new(64, 2);
 
 /// Pause between two looks at the disk.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
@@ -228,7 +232,13 @@ async fn tidy_on_thread<T: Send + 'static>(
     fleet: &FleetName,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
-    on_thread(fleet, work).await.map_err(|_| Status::unavailable("the node is stopping"))
+    let turn: Turn = TIDYING.take(fleet).await;
+    // The thread owns the turn, because it goes on when its caller no longer waits.
+    let with_turn = move || {
+        let _turn: Turn = turn;
+        work()
+    };
+    on_thread(fleet, with_turn).await.map_err(|_| Status::unavailable("the node is stopping"))
 }
 
 #[cfg(test)]
