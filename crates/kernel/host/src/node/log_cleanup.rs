@@ -25,9 +25,9 @@ const ROOM_BYTES: u64 = 64 << 20;
 /// Ending of the file with the uid limit of the last purge that has erased the logs of a name.
 const PURGED: &str = ".log.purged";
 
-/// The endings of an agent's files.
-const ENDINGS: [&str; 7] =
-    [".log", ".log.1", ".log.times", ".log.masks", ".actions", ".actions.1", PURGED];
+/// The endings of an agent's files. A crash during the writing of the masks leaves `.log.new`.
+const ENDINGS: [&str; 8] =
+    [".log", ".log.1", ".log.times", ".log.masks", ".log.new", ".actions", ".actions.1", PURGED];
 
 /// Removes the log and the actions of a name from `directory`. This blocks.
 pub(crate) fn erase(directory: &Path, agent: &AgentId) -> io::Result<()> {
