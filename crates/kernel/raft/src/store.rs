@@ -121,8 +121,8 @@ impl Store {
         options.set_max_background_jobs(2);
         // The unsorted memtable of `state` supports only one writer at a time.
         options.set_allow_concurrent_memtable_write(false);
-        // RocksDB reserves 72 MiB for its logs, which makes syncs on a disk faster. In memory, where
-        // tests start thousands of nodes, the kernel would only clear these pages.
+        // RocksDB reserves 72 MiB for its logs, which makes syncs on a disk faster. In memory,
+        // where tests start thousands of nodes, the kernel would only clear these pages.
         if dir.parent().is_some_and(|parent| is_in_memory(parent).unwrap_or(false)) {
             options = options
                 .get_options_from_string("allow_fallocate=false")

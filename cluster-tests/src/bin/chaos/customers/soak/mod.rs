@@ -1,8 +1,8 @@
 //! Everything at once: `cargo xtask chaos --customers --soak`.
 //!
-//! Beside the customers, `work` gives `tasks`, `changes`, `writes` and `backups` a thread each. They
-//! check that nothing acknowledged is lost. Between faults, the run samples the daemons' `levels`.
-//! `day` uses the same work for a bad day, with `edits` of bots and faults of its own.
+//! Beside the customers, `work` gives `tasks`, `changes`, `writes` and `backups` a thread each.
+//! They check that nothing acknowledged is lost. Between faults, the run samples the daemons'
+//! `levels`. `day` uses the same work for a bad day, with `edits` of bots and faults of its own.
 //! A worse day adds `pairs` of faults, `refunds` and `rows`.
 
 mod backups;

@@ -297,7 +297,11 @@ mod tests {
         let readers = (0..9).map(|_| log.clone().read(ReadActionsRequest::default()));
         let has_thread: bool = runtime.block_on(async {
             let own_work = async { timeout(Duration::from_secs(30), spawn_blocking(|| ())).await };
-            tokio::select! { biased; _ = join_all(readers) => false, ended = own_work => ended.is_ok() }
+            tokio::select! {
+                biased;
+                _ = join_all(readers) => false,
+                ended = own_work => ended.is_ok(),
+            }
         });
         drop(slow_disk);
         assert!(has_thread);
