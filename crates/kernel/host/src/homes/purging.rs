@@ -101,7 +101,7 @@ impl NodeHomes {
         }
         if !new.is_empty() {
             let homes = self.clone();
-            // A large HOME takes minutes, so many purges could fill the daemon's own pool.
+            // Deleting a large HOME takes minutes, so many purges could fill the daemon's own pool.
             apart(move || new.into_iter().for_each(|it| homes.follow(it)));
         }
         ended
