@@ -175,6 +175,19 @@ async fn the_first_slots_after_a_loss_go_by_need_and_wait_for_requests() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_slow_starts_wait_for_requests_after_a_loss() {
+    for (start_ms, begins_at_once) in [(150, true), (800, false)] {
+        let (queue, _dir) = queue(2);
+        took(&queue, "exec", Duration::from_millis(start_ms));
+        let batch = queue.batch();
+        let moved = |uid| queue.join(Starter { has_moved: true, ..agent(0, uid, "exec") });
+        let tickets = [1, 2, 3].map(moved);
+        drop(batch);
+        assert_eq!(is_admitted(&tickets[0]), begins_at_once, "starts of {start_ms} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn idle_agents_wait_for_a_first_answer_but_not_for_ever() {
     // The agent in use is ready after 10 s. It hangs, answers for 4 s, or spins.
     for (computes_s, next_start_s) in [(0, 1), (14, 15), (1_000, 30)] {
