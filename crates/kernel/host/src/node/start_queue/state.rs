@@ -14,6 +14,9 @@ use super::{Room, Starter, TicketId};
 /// Starts shorter than this take half a slot. Their processes wait for each other more than they
 /// compute, so that twice as many of them still fit the cores.
 pub(super) const SHORT: Duration = Duration::from_millis(50);
+/// Starts shorter than this leave no slots free for requests after a loss. A request waits for at
+/// most one such start, whereas free slots would delay all agents by a second.
+const QUICK: Duration = Duration::from_millis(400);
 /// In a queue of more agents, all agents share one pass through the queue for [`FORECASTS_KEPT`].
 const EXACT_FORECASTS_MAX: usize = 16;
 const FORECASTS_KEPT: Duration = Duration::from_secs(1);
@@ -70,7 +73,7 @@ pub(super) struct QueueState {
     pub(super) waiting: BTreeMap<TicketId, Waiting>,
     pub(super) running: BTreeMap<TicketId, Running>,
     pub(super) open_batches: usize,
-    /// Number of agents in the latest batch that have moved here, without those with short starts.
+    /// Number of agents in the latest batch that have moved here, without those with quick starts.
     pub(super) moved_in_batch: usize,
     /// Time before which no idle agent starts.
     pub(super) idle_wait_until: Option<Instant>,
@@ -188,7 +191,8 @@ impl QueueState {
         let place = Place { need, fleet: fleet.to_owned(), uid, number: self.next_number };
         let id = id_of(&place);
         self.next_number += 1;
-        self.moved_in_batch += usize::from(has_moved && self.half_slots(runtime) > 1);
+        let is_quick: bool = self.starts.get(runtime).is_some_and(|start| *start < QUICK);
+        self.moved_in_batch += usize::from(has_moved && !is_quick);
         self.order.insert(place.clone());
         let forecast = Forecast { ahead: self.waiting.len(), ready_in: None };
         let runtime = runtime.to_owned();
