@@ -28,6 +28,8 @@ static TIDYING: Queue = Queue::new(64, 2);
 
 /// Pause between two looks at the disk.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// Pause between the further looks, which keep the leader's reports current during a long walk.
+const REPORT_PAUSE: Duration = Duration::from_secs(5);
 /// Shortest pause between two runs of a chore that walks through files.
 const CHORE_PAUSE: Duration = Duration::from_secs(3);
 /// Such a chore pauses for this multiple of the time that its last run took.
@@ -77,7 +79,7 @@ impl Host {
             };
             let Ok(()) = spawn_blocking(free).await else { return };
             // The timeout is the usual end of this wait.
-            let _ = timeout(LOOK_PAUSE, self.homes().room.ordered.notified()).await;
+            let _ = timeout(REPORT_PAUSE, self.homes().room.ordered.notified()).await;
         }
     }
 

@@ -8,6 +8,7 @@ use std::{
 
 use fleet_core::{Agent, State, scheduler::healing::Signs};
 use fleet_proto::{
+    convert::api::count,
     host::{ReadLoadRequest, ReadLoadResponse, machine_service_client::MachineServiceClient},
     v1::{AgentLoad, NodeFolder, NodeMemory},
 };
@@ -17,8 +18,12 @@ use tonic::transport::Channel;
 
 use crate::leader::{Leader, driver::Topic};
 
-/// Pause between two measurements of a host.
+/// Shortest pause between two measurements of a host.
 const PAUSE: Duration = Duration::from_secs(5);
+/// Pause for each agent in a measurement, which visits them all, and the limit of that pause. The
+/// limit lies below the age at which the signs of disks are outdated.
+const PAUSE_PER_AGENT: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Pause between two calls to a vacant host.
 pub(super) const VACANT_PAUSE: Duration = Duration::from_secs(30);
 
@@ -102,6 +107,12 @@ impl Loads {
         );
     }
 
+    /// Returns the pause before the next measurement of a host whose disks are sound.
+    fn pause(&self, node: NodeId) -> Duration {
+        let agents: usize = self.all().get(&node).map_or(0, |load| load.agents.len());
+        (PAUSE_PER_AGENT * count(agents)).clamp(PAUSE, PAUSE_MAX)
+    }
+
     /// Returns the load of an agent on its present node.
     pub fn of(&self, agent: &Agent) -> Option<AgentLoad> {
         self.all().get(&agent.placement.as_ref()?.node)?.agents.get(&agent.id).copied()
@@ -175,14 +186,36 @@ pub(super) async fn run(leader: &Leader, node: NodeId, channel: Channel) -> ! {
             Ok(answer) => loads.note(node, answer.into_inner()),
             Err(_) => drop(loads.all().remove(&node)),
         }
-        let mut latest = Instant::now() + VACANT_PAUSE;
+        let (mut pause, mut latest) = (loads.pause(node), Instant::now() + VACANT_PAUSE);
         if loads.disk_signs(node).is_some_and(|signs| signs.are_suspicious()) {
             leader.driver.wake(&[Topic::Signs]);
-            latest = Instant::now();
+            (pause, latest) = (PAUSE, Instant::now());
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pause).await;
         while Instant::now() < latest && leader.raft.read(|state| is_vacant(leader, state, node)) {
             tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_proto::host::MeasuredAgent;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_host_with_many_agents_is_measured_less_often_but_keeps_its_signs() {
+        let (loads, node) = (Loads::default(), NodeId(1));
+        assert_eq!(loads.pause(node), PAUSE);
+        for (agents, seconds) in [(0, 5), (100, 5), (200, 10), (1_000, 15)] {
+            let measured =
+                |number: u32| MeasuredAgent { agent: format!("f/a{number}"), ..Default::default() };
+            let agents: Vec<MeasuredAgent> = (0..agents).map(measured).collect();
+            loads.note(node, ReadLoadResponse { agents, ..Default::default() });
+            assert_eq!(loads.pause(node), Duration::from_secs(seconds));
+            tokio::time::advance(loads.pause(node)).await;
+            assert!(loads.disk_signs(node).is_some());
         }
     }
 }
