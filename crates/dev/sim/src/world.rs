@@ -175,15 +175,7 @@ impl World {
 
     fn commit(&mut self, operation: Operation) {
         let fence = matches!(operation, Operation::FenceNode(_));
-        let command = Command {
-            at: Timestamp(self.now_ms),
-            request: None,
-            operation,
-            audit: None,
-            by_admin: false,
-            planned_at: None,
-            if_ids: Vec::new(),
-        };
+        let command = Command::new(Timestamp(self.now_ms), operation);
         self.log.push(command.clone());
         let index = self.log.len() as u64;
         let applied = apply(&mut self.state, index, &command);

@@ -232,15 +232,7 @@ fn attempts_under_rules_9_write_no_newer_field() {
             usage: None,
         };
         for operation in [Operation::StartAttempt(start), Operation::EndAttempt(end)] {
-            let command = Command {
-                at,
-                request: None,
-                operation,
-                audit: None,
-                by_admin: true,
-                planned_at: None,
-                if_ids: Vec::new(),
-            };
+            let command = Command { by_admin: true, ..Command::new(at, operation) };
             apply_by(9, &mut state, index, &command).unwrap();
         }
         at = at.plus_ms(pause_ms);
@@ -372,16 +364,7 @@ fn more_tasks_of_a_session_than_one_entry_moves_outlast_their_member() {
     let tasks: Vec<TaskId> = (0..1_000).map(|_| submit_in_session(&mut world, 1)).collect();
     let mut waiting = world.state.clone();
     let mut apply = |index: u64, operation| {
-        let (at, request, audit, planned_at) = (world.now, None, None, None);
-        let command = Command {
-            at,
-            request,
-            operation,
-            audit,
-            by_admin: true,
-            planned_at,
-            if_ids: Vec::new(),
-        };
+        let command = Command { by_admin: true, ..Command::new(world.now, operation) };
         apply_by(RULES, &mut waiting, index, &command).unwrap();
     };
     // One entry has both commands, so that they share its allowance.
@@ -412,16 +395,7 @@ fn a_deletion_under_rules_12_cancels_the_tasks_of_a_session() {
     let id = submit_in_session(&mut world, 1);
     let stop = Operation::ConfirmStopped(stop_of_first_member(&world.state));
     for operation in [Operation::DeleteAgent(DeleteAgent { agent: member(0) }), stop] {
-        let (at, request, audit, planned_at) = (world.now, None, None, None);
-        let command = Command {
-            at,
-            request,
-            operation,
-            audit,
-            by_admin: true,
-            planned_at,
-            if_ids: Vec::new(),
-        };
+        let command = Command { by_admin: true, ..Command::new(world.now, operation) };
         apply_by(12, &mut world.state, 1 << 20, &command).unwrap();
     }
     let task = world.state.task(id).unwrap();

@@ -127,15 +127,8 @@ impl Testbed {
 
     /// Ends the problem that each lone node has at first, without an entry in the audit.
     async fn decline_backups(&self) {
-        let command: Command = Command {
-            at: fleet_runtime::clock::now(),
-            request: None,
-            operation: Operation::SetBackupTarget(SetBackupTarget { target: None }),
-            audit: None,
-            by_admin: false,
-            planned_at: None,
-            if_ids: Vec::new(),
-        };
+        let operation: Operation = Operation::SetBackupTarget(SetBackupTarget { target: None });
+        let command: Command = Command::new(fleet_runtime::clock::now(), operation);
         let raft = self.node(1).key_replacement().raft;
         raft.propose(raft.status().term, raft.rules(), &[command]).await.expect("the node leads");
     }

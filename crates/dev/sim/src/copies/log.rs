@@ -39,15 +39,7 @@ impl World {
     /// Applies a command at once, and returns its outcome unless it is refused.
     pub(super) fn apply(&mut self, operation: Operation) -> Option<Outcome> {
         self.log.applied += 1;
-        let command = Command {
-            at: Timestamp(self.now_ms),
-            request: None,
-            operation,
-            audit: None,
-            by_admin: false,
-            planned_at: None,
-            if_ids: Vec::new(),
-        };
+        let command = Command::new(Timestamp(self.now_ms), operation);
         apply(&mut self.state, self.log.applied, &command).ok()
     }
 

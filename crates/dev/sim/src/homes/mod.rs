@@ -146,15 +146,7 @@ impl World {
     /// Applies a command, and notes each loss that the command states.
     fn commit(&mut self, operation: Operation) {
         self.entries += 1;
-        let command = Command {
-            at: Timestamp(self.now_ms),
-            request: None,
-            operation,
-            audit: None,
-            by_admin: false,
-            planned_at: None,
-            if_ids: Vec::new(),
-        };
+        let command = Command::new(Timestamp(self.now_ms), operation);
         if apply(&mut self.state, self.entries, &command).is_err() {
             return;
         }

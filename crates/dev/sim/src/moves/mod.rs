@@ -173,15 +173,7 @@ impl World {
 
     fn commit(&mut self, operation: Operation) {
         self.entries += 1;
-        let command = Command {
-            at: self.calendar,
-            request: None,
-            operation,
-            audit: None,
-            by_admin: false,
-            planned_at: None,
-            if_ids: Vec::new(),
-        };
+        let command = Command::new(self.calendar, operation);
         let refusal = apply(&mut self.state, self.entries, &command).err();
         let is_drain: bool = matches!(command.operation, Operation::SetSchedulable(_));
         assert!(refusal.is_none() || is_drain, "the log refuses {command:?}");

@@ -127,15 +127,7 @@ impl World {
     /// Returns the refusal of the state.
     pub fn propose(&mut self, operation: Operation) -> Result<(), Rejection> {
         self.entries += 1;
-        let command: Command = Command {
-            at: self.now,
-            request: None,
-            operation,
-            audit: None,
-            by_admin: true,
-            planned_at: None,
-            if_ids: Vec::new(),
-        };
+        let command: Command = Command { by_admin: true, ..Command::new(self.now, operation) };
         apply(&mut self.state, self.entries, &command).map(drop)
     }
 

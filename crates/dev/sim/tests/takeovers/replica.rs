@@ -51,15 +51,7 @@ pub struct Replica {
 
 /// Returns none if the state machine rejects the operation.
 fn apply(rules: u32, state: &mut State, index: u64, operation: Operation) -> Option<()> {
-    let command = Command {
-        at: START,
-        request: None,
-        operation,
-        audit: None,
-        by_admin: false,
-        planned_at: None,
-        if_ids: Vec::new(),
-    };
+    let command = Command::new(START, operation);
     apply_by(rules, state, index, &command).ok().map(drop)
 }
 

@@ -473,15 +473,8 @@ async fn store_without_fleet_config(bed: &Testbed) {
             restart: false,
         }
     });
-    let command = Command {
-        at: fleet_runtime::clock::now(),
-        request: None,
-        operation: Operation::ChangeFleet(change),
-        audit: None,
-        by_admin: true,
-        planned_at: None,
-        if_ids: Vec::new(),
-    };
+    let command = Command::new(fleet_runtime::clock::now(), Operation::ChangeFleet(change));
+    let command = Command { by_admin: true, ..command };
     let results = raft.propose(raft.status().term, raft.rules(), &[command]).await.unwrap();
     assert!(results[0].is_ok(), "{results:?}");
 }

@@ -77,15 +77,7 @@ impl Log {
 
     fn apply(&mut self, operation: Operation, key: Option<usize>) -> Result<(), Rejection> {
         let request = key.map(|it| Request { id: it.to_string().parse().unwrap(), fingerprint: 1 });
-        let command = Command {
-            at: self.now,
-            request,
-            operation,
-            audit: None,
-            by_admin: true,
-            planned_at: None,
-            if_ids: Vec::new(),
-        };
+        let command = Command { request, by_admin: true, ..Command::new(self.now, operation) };
         apply_by(self.rules, &mut self.state, self.index, &command).map(drop)
     }
 

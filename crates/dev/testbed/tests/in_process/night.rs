@@ -167,15 +167,7 @@ fn a_node_before_the_oldest_peer_loses_its_agents_and_is_named_with_the_way_out(
         let report = NodeReport { rules: OLDEST_PEER - 1, ..node.report.unwrap() };
         let register =
             RegisterNode { node: node.id, storage: node.storage, held: Some(node.epoch), report };
-        let command = Command {
-            at: fleet_runtime::clock::now(),
-            request: None,
-            operation: Operation::RegisterNode(register),
-            audit: None,
-            by_admin: false,
-            planned_at: None,
-            if_ids: Vec::new(),
-        };
+        let command = Command::new(fleet_runtime::clock::now(), Operation::RegisterNode(register));
         raft.propose(raft.status().term, raft.rules(), &[command]).await.unwrap()[0]
             .clone()
             .unwrap();

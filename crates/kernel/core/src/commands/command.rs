@@ -32,6 +32,21 @@ pub struct Command {
     pub if_ids: Vec<UniqueId>,
 }
 
+impl Command {
+    /// Returns a command that no caller has sent, so that it has no key, audit entry or condition.
+    pub fn new(at: Timestamp, operation: Operation) -> Self {
+        Self {
+            at,
+            request: None,
+            operation,
+            audit: None,
+            by_admin: false,
+            planned_at: None,
+            if_ids: Vec::new(),
+        }
+    }
+}
+
 /// An idempotency key with the request that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {

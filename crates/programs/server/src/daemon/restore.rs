@@ -215,15 +215,7 @@ impl Restore {
             let target: Option<BackupTarget> =
                 Some(BackupTarget { location, salt, sealed, ..backups.target.clone() });
             let operation: Operation = Operation::SetBackupTarget(SetBackupTarget { target });
-            let command: Command = Command {
-                at: how.at,
-                request: None,
-                operation,
-                audit: None,
-                by_admin: false,
-                planned_at: None,
-                if_ids: Vec::new(),
-            };
+            let command: Command = Command::new(how.at, operation);
             apply(&mut state, how.revision.0, &command).expect("the backup has a cluster");
         }
         state

@@ -45,21 +45,15 @@ async fn fill_log(bed: &Testbed, day: u32) {
     let raft = bed.node(1).key_replacement().raft;
     for number in 0..JOIN_TOKENS {
         let id = format!("{day:06}{number:06}");
-        let command = Command {
-            at: clock::now(),
-            request: Some(fleet_core::Request { id: id.parse().unwrap(), fingerprint: 0 }),
-            operation: Operation::CreateToken(CreateToken {
-                token: id.parse().unwrap(),
-                secret_sha256: [0; 32],
-                role: Role::Worker,
-                ttl_ms: 1_000,
-                uses: 1,
-            }),
-            audit: None,
-            by_admin: true,
-            planned_at: None,
-            if_ids: Vec::new(),
-        };
+        let request = Some(fleet_core::Request { id: id.parse().unwrap(), fingerprint: 0 });
+        let operation = Operation::CreateToken(CreateToken {
+            token: id.parse().unwrap(),
+            secret_sha256: [0; 32],
+            role: Role::Worker,
+            ttl_ms: 1_000,
+            uses: 1,
+        });
+        let command = Command { request, by_admin: true, ..Command::new(clock::now(), operation) };
         let results = raft.propose(raft.status().term, raft.rules(), &[command]).await.unwrap();
         assert!(results[0].is_ok(), "{results:?}");
     }
