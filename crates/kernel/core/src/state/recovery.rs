@@ -25,7 +25,6 @@ use crate::{
     model::{
         Agent, AuditNote, Backups, EventKind, Evidence, Home, HomeMode, Lifecycle, Node,
         NodeAddress, NodeStatus, PendingReason, Quarantine, QuarantineCause, Record, Recovery,
-        Role, Schedulable,
     },
     state::{Moment, State},
 };
@@ -69,26 +68,9 @@ fn leap(how: &Circumstances) -> u64 {
 /// Returns the record of a new voter. Its machine may have been a node before, so agents may still
 /// run there until it registers.
 fn joined(new: &NewVoter, how: &Circumstances) -> Node {
-    Node {
-        id: NodeId(how.revision.0),
-        name: new.name.clone(),
-        address: new.address.clone(),
-        role: Role::Voter,
-        may_vote: true,
-        storage: new.storage.clone(),
-        token: None,
-        status: NodeStatus::Fenced,
-        schedulable: Schedulable::Open,
-        epoch: Epoch(leap(how)),
-        hold: None,
-        drain: None,
-        is_shut_down: false,
-        is_revoked: false,
-        health: crate::model::Health::default(),
-        report: None,
-        joined: how.at,
-        revision: how.revision,
-    }
+    let id = NodeId(how.revision.0);
+    let voter = Node::new_voter(id, &new.name, &new.address, &new.storage, how.at, how.revision);
+    Node { status: NodeStatus::Fenced, epoch: Epoch(leap(how)), ..voter }
 }
 
 /// Returns a node after the recovery. It has no lease until it registers.

@@ -4,11 +4,11 @@
 
 use alloc::string::String;
 
-use fleet_types::{Epoch, NodeId, NodeName, TokenId, limits::NODES_MAX};
+use fleet_types::{NodeId, NodeName, TokenId, limits::NODES_MAX};
 
 use crate::{
     commands::{Apply, Context, Outcome},
-    model::{EventKind, Node, NodeAddress, NodeStatus, Role, Schedulable},
+    model::{EventKind, Node, NodeAddress, Role},
     rejection::Rejection,
     state::State,
 };
@@ -71,26 +71,8 @@ impl Apply for AdmitNode {
         token.uses_left -= 1;
         token.revision = revision;
         state.put_token(token);
-        state.put_node(Node {
-            id,
-            name: self.name.clone(),
-            address: self.address.clone(),
-            role,
-            may_vote,
-            storage: self.storage.clone(),
-            token: Some(self.token.clone()),
-            status: NodeStatus::Joining,
-            schedulable: Schedulable::Open,
-            epoch: Epoch(0),
-            hold: None,
-            drain: None,
-            is_shut_down: false,
-            is_revoked: false,
-            health: crate::model::Health::default(),
-            report: None,
-            joined: at,
-            revision,
-        });
+        let node = Node::new_voter(id, &self.name, &self.address, &self.storage, at, revision);
+        state.put_node(Node { role, may_vote, token: Some(self.token.clone()), ..node });
         state.record_event(context.now(), Some(id), None, EventKind::NodeAdmitted { role });
         Ok(Outcome::NodeAdmitted { node: id, role })
     }

@@ -3,16 +3,13 @@
 use alloc::string::String;
 
 use fleet_types::{
-    ClusterId, Epoch, LeaseProfile, NodeId, NodeName, Timestamp,
+    ClusterId, LeaseProfile, NodeId, NodeName, Timestamp,
     limits::{AGENT_UIDS, EARLIER_AGENT_UIDS},
 };
 
 use crate::{
     commands::{Apply, Context, Outcome},
-    model::{
-        Cluster, MovePolicy, Node, NodeAddress, NodeStatus, PlacementPolicy, Recovery, Role,
-        Schedulable,
-    },
+    model::{Cluster, MovePolicy, Node, NodeAddress, PlacementPolicy, Recovery},
     rejection::Rejection,
     rules::{RULES_OF_SEPARATION, RULES_OF_UIDS},
     state::State,
@@ -63,26 +60,8 @@ impl Apply for InitCluster {
                 ..Default::default()
             },
         });
-        state.put_node(Node {
-            id: self.node,
-            name: self.name.clone(),
-            address: self.address.clone(),
-            role: Role::Voter,
-            may_vote: true,
-            storage: self.storage.clone(),
-            token: None,
-            status: NodeStatus::Joining,
-            schedulable: Schedulable::Open,
-            epoch: Epoch(0),
-            hold: None,
-            drain: None,
-            is_shut_down: false,
-            is_revoked: false,
-            health: crate::model::Health::default(),
-            report: None,
-            joined: at,
-            revision,
-        });
+        let Self { node, name, address, storage, .. } = self;
+        state.put_node(Node::new_voter(*node, name, address, storage, at, revision));
         Ok(Outcome::Done(revision))
     }
 }

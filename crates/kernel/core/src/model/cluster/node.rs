@@ -202,6 +202,37 @@ pub struct Node {
 }
 
 impl Node {
+    /// Returns a voter that has joined without a token, and has not registered yet.
+    pub(crate) fn new_voter(
+        id: NodeId,
+        name: &NodeName,
+        address: &NodeAddress,
+        storage: &str,
+        joined: Timestamp,
+        revision: Revision,
+    ) -> Self {
+        Self {
+            id,
+            name: name.clone(),
+            address: address.clone(),
+            role: Role::Voter,
+            may_vote: true,
+            storage: storage.into(),
+            token: None,
+            status: NodeStatus::Joining,
+            schedulable: Schedulable::Open,
+            epoch: Epoch(0),
+            hold: None,
+            drain: None,
+            is_shut_down: false,
+            is_revoked: false,
+            health: Health::default(),
+            report: None,
+            joined,
+            revision,
+        }
+    }
+
     /// Returns whether the node has last registered with a release before the oldest peer.
     pub fn is_too_old(&self) -> bool {
         self.report.as_ref().is_some_and(|report| report.rules < OLDEST_PEER)
