@@ -156,15 +156,19 @@ pub fn carry_out(state: &State, moves: &[Move], cause: Cause) -> EvictAgents {
     EvictAgents { agents: agents.collect(), cause }
 }
 
-/// Returns whether a rebalance may move an agent.
-pub(crate) fn is_movable(agent: &Agent) -> bool {
+/// Returns whether an agent runs, is not leaving already, and could go on elsewhere with its HOME.
+pub(crate) fn may_move(agent: &Agent) -> bool {
     agent.lifecycle == Lifecycle::Live
         && agent.desired == Desired::Running
         && agent.spec.class != AgentClass::Pinned
-        // The agent would leave its files behind, which no gain in balance is worth.
+        // The agent would leave its files behind, which no planned move is worth.
         && agent.spec.wants.home.mode() != HomeMode::Local
         && !is_leaving(agent)
-        && !agent.placement.as_ref().is_some_and(Placement::is_chosen)
+}
+
+/// Returns whether a rebalance may move an agent.
+pub(crate) fn is_movable(agent: &Agent) -> bool {
+    may_move(agent) && !agent.placement.as_ref().is_some_and(Placement::is_chosen)
 }
 
 /// Returns whether agents or copies may move to a node for balance.

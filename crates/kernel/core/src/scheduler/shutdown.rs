@@ -6,15 +6,15 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
-use fleet_types::{AgentClass, NodeId, limits::EVICTIONS_MAX};
+use fleet_types::{NodeId, limits::EVICTIONS_MAX};
 
 use crate::{
     commands::Eviction,
-    model::{Agent, Desired, HomeMode, Lifecycle, MoveRule},
+    model::{Agent, MoveRule},
     scheduler::{
         by_priority,
         planner::Planner,
-        rebalance::{eviction, is_leaving},
+        rebalance::{eviction, may_move},
     },
     state::State,
 };
@@ -47,14 +47,6 @@ impl Default for Ways<'_> {
     fn default() -> Self {
         Self { keeper: &|_| None, doubtful: &|_| Vec::new(), detour: &|_, _| Detour::Closed }
     }
-}
-
-fn may_move(agent: &Agent) -> bool {
-    agent.lifecycle == Lifecycle::Live
-        && agent.desired == Desired::Running
-        && agent.spec.class != AgentClass::Pinned
-        && agent.spec.wants.home.mode() != HomeMode::Local
-        && !is_leaving(agent)
 }
 
 /// Returns the moves that are due on `node`, and the number of agents whose moves follow.
