@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use fleet_core::{
-    AdmitNode, CreateFleet, CreateToken, InitCluster, Node, NodeAddress, NodeReport, Operation,
-    RegisterNode, Role, Wants,
+    AdmitNode, CreateFleet, CreateToken, InitCluster, MovePolicy, MoveRule, Node, NodeAddress,
+    NodeReport, Operation, RegisterNode, Role, SetMovePolicy, Wants,
 };
 use fleet_types::{Labels, LeaseProfile, NodeId, PortRange, Resources, RuntimeName, TokenId};
 
@@ -62,6 +62,12 @@ pub fn found(machines: u64) -> Vec<Operation> {
         }));
     }
     operations
+}
+
+/// Returns the command that sets [`MoveRule::Always`].
+pub fn always_move() -> Operation {
+    let policy = MovePolicy { rule: MoveRule::Always, ..MovePolicy::default() };
+    Operation::SetMovePolicy(SetMovePolicy { policy })
 }
 
 /// Returns the command with which a node gets a new epoch.

@@ -41,8 +41,8 @@ mod service;
 use std::{collections::BTreeMap, ops::Range};
 
 use fleet_core::{
-    Admission, Agent, AgentDraft, AgentSpec, CreateAgents, Desired, HomeMode, MovePolicy, MoveRule,
-    Node, NodeStatus, Operation, SetMovePolicy, State,
+    Admission, Agent, AgentDraft, AgentSpec, CreateAgents, Desired, HomeMode, Node, NodeStatus,
+    Operation, State,
 };
 use fleet_types::{AgentClass, AgentId, LeaseProfile, LeaseTiming, NodeId};
 use rand::{RngExt, SeedableRng};
@@ -208,8 +208,7 @@ impl World {
             self.apply(operation);
         }
         if self.chance(500) {
-            let policy = MovePolicy { rule: MoveRule::Always, ..MovePolicy::default() };
-            self.apply(Operation::SetMovePolicy(SetMovePolicy { policy }));
+            self.apply(founding::always_move());
         }
         for node in self.nodes() {
             self.apply(founding::register(self.node(node)));

@@ -13,8 +13,7 @@ mod promises;
 use fleet_core::{
     AcceptHome, Admission, Agent, AgentDraft, AgentSpec, Cause, Command, ConfirmStopped,
     CreateAgents, DeleteAgent, Desired, EventKind, EvictAgents, Eviction, Evidence, HomePolicy,
-    Lifecycle, LostHome, MovePolicy, MoveRule, NodeStatus, Operation, ReleasePorts,
-    ReportHomesLost, SetMovePolicy, State, apply,
+    Lifecycle, LostHome, NodeStatus, Operation, ReleasePorts, ReportHomesLost, State, apply,
     scheduler::{
         failover::{self, KnownAt},
         homes::Homes,
@@ -127,8 +126,7 @@ impl World {
             starts: 0,
         };
         founding::found(3).into_iter().for_each(|operation| world.commit(operation));
-        let policy = MovePolicy { rule: MoveRule::Always, ..MovePolicy::default() };
-        world.commit(Operation::SetMovePolicy(SetMovePolicy { policy }));
+        world.commit(founding::always_move());
         for node in world.state.nodes().clone().values().cloned() {
             world.commit(founding::register(&node));
             world.machines.push(Machine {

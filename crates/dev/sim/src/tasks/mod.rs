@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use faults::run;
 use fleet_core::{
-    Admission, Agent, AgentDraft, AgentSpec, Command, CreateAgents, Desired, MovePolicy, MoveRule,
-    Operation, Rejection, SetMovePolicy, State, apply,
+    Admission, Agent, AgentDraft, AgentSpec, Command, CreateAgents, Desired, Operation, Rejection,
+    State, apply,
     commands::{EndAttempt, StartAttempt, SubmitTasks, SweepTasks},
     model::{Attempt, AttemptEnd, Task, TaskTerms},
     scheduler::tasks::{Availability, find_work, gives_up},
@@ -112,8 +112,7 @@ impl World {
             suspects: BTreeSet::new(),
         };
         founding::found(3).into_iter().for_each(|operation| world.commit(operation));
-        let policy: MovePolicy = MovePolicy { rule: MoveRule::Always, ..MovePolicy::default() };
-        world.commit(Operation::SetMovePolicy(SetMovePolicy { policy }));
+        world.commit(founding::always_move());
         for node in world.state.nodes().clone().values() {
             world.commit(founding::register(node));
         }

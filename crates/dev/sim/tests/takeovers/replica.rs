@@ -12,8 +12,8 @@ use std::{
 };
 
 use fleet_core::{
-    Admission, Agent, AgentDraft, AgentSpec, Command, CreateAgents, Desired, HomeMode, MovePolicy,
-    MoveRule, Node, Operation, Placement, SetMovePolicy, State, apply_by,
+    Admission, Agent, AgentDraft, AgentSpec, Command, CreateAgents, Desired, HomeMode, Node,
+    Operation, Placement, State, apply_by,
 };
 use fleet_sim::founding;
 use fleet_types::{AgentClass, PortBlock, Revision, Timestamp};
@@ -65,8 +65,7 @@ impl Replica {
             apply(setting.rules, state, entries, operation).unwrap();
         };
         founding::found(NODES as u64).into_iter().for_each(|it| commit(&mut state, it));
-        let policy = MovePolicy { rule: MoveRule::Always, ..MovePolicy::default() };
-        commit(&mut state, Operation::SetMovePolicy(SetMovePolicy { policy }));
+        commit(&mut state, founding::always_move());
         for node in state.nodes().clone().values() {
             commit(&mut state, founding::register(node));
         }
