@@ -312,10 +312,13 @@ impl Reading<'_> {
         self.check_limits(self.pass.new_paths)
     }
 
-    /// Returns the name that the pass or the index has for a path, or else a new name.
+    /// Returns the name that the pass, the index or an event has for a path, or else a new name.
     fn name(&self, path: &[u8]) -> Name {
-        let found: Option<Name> = self.pass.changed.get_key_value(path).map(|it| it.0.clone());
-        found.unwrap_or_else(|| self.draft.files().name(path))
+        let (files, Tracking { unsent, recent, .. }) = (self.draft.files(), &*self.tracking);
+        let found: Option<&Name> = self.pass.changed.get_key_value(path).map(|it| it.0);
+        let marked: Option<&Name> =
+            unsent.name(path).or_else(|| recent.name(path)).filter(|_| files.get(path).is_none());
+        found.or(marked).map_or_else(|| files.name(path), Name::clone)
     }
 
     /// Returns whether the copy has the directory that contains `path`.

@@ -86,6 +86,8 @@ pub(crate) struct Entry {
     pub(crate) lacks: Option<Reason>,
     /// Number of the last walk that has found the path in HOME.
     pub(crate) walk: u32,
+    /// True while a draft can restore what the path had before, whatever replaces this entry.
+    pub(crate) is_drafted: bool,
 }
 
 /// A file, directory or link in HOME at the time at which it was read.
@@ -256,11 +258,14 @@ pub(crate) struct Draft<'a> {
     files: &'a mut Files,
     /// Each changed path with the way back, in the order of the changes.
     previous: Vec<(Name, Undo)>,
+    /// True while the way back may end at a savepoint. Otherwise a path needs only its first way
+    /// back, so that further passes take no further memory.
+    has_savepoint: bool,
 }
 
 impl<'a> Draft<'a> {
     pub(crate) fn new(files: &'a mut Files) -> Self {
-        Self { files, previous: Vec::new() }
+        Self { files, previous: Vec::new(), has_savepoint: false }
     }
 
     /// Returns the entries with all changes so far.
@@ -270,17 +275,23 @@ impl<'a> Draft<'a> {
 
     /// Keeps the changes.
     pub(crate) fn commit(&mut self) {
-        self.previous.clear();
+        for (path, _) in self.previous.drain(..) {
+            if let Some(entry) = self.files.entries.get_mut(&path) {
+                entry.is_drafted = false;
+            }
+        }
     }
 
-    /// Returns the number of changes so far.
-    pub(crate) fn changes(&self) -> usize {
+    /// Returns a value with which the next [`Draft::undo_after`] returns to the present state.
+    pub(crate) fn savepoint(&mut self) -> usize {
+        self.has_savepoint = true;
         self.previous.len()
     }
 
-    /// Undoes all changes except the first `count`.
-    pub(crate) fn undo_after(&mut self, count: usize) {
-        for (path, undo) in self.previous.drain(count..).rev() {
+    /// Undoes the changes since the latest savepoint; with 0, all changes.
+    pub(crate) fn undo_after(&mut self, savepoint: usize) {
+        self.has_savepoint = false;
+        for (path, undo) in self.previous.drain(savepoint..).rev() {
             let previous: Option<Box<Entry>> = match undo {
                 Undo::Restore(previous) => previous,
                 Undo::ForgetOrigin => self.files.replace(&path, None).map(|entry| {
@@ -315,6 +326,12 @@ impl<'a> Draft<'a> {
         let listed = previous.as_ref().filter(|it| it.origin.is_none());
         let is_confirmed: bool =
             listed.is_some_and(|it| self.files.get(path).is_some_and(|now| it.has_content_of(now)));
+        if let Some(now) = self.files.entries.get_mut(path) {
+            now.is_drafted = !is_confirmed;
+        }
+        if !self.has_savepoint && previous.as_ref().is_some_and(|it| it.is_drafted) {
+            return;
+        }
         let undo: Undo = if is_confirmed { Undo::ForgetOrigin } else { Undo::Restore(previous) };
         self.previous.push((path.clone(), undo));
     }

@@ -53,6 +53,11 @@ impl Marks {
         }
     }
 
+    /// Returns the name of a marked path.
+    pub(crate) fn name(&self, path: &[u8]) -> Option<&Name> {
+        self.paths.get_key_value(path).map(|(name, _)| name)
+    }
+
     /// Takes over the marked paths of `other`.
     pub(crate) fn add_all(&mut self, other: Self) {
         other.paths.into_iter().for_each(|(path, mark)| self.add(path, mark));

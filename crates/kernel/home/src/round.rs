@@ -284,7 +284,7 @@ impl<'a> Reading<'a> {
         may_walk: bool,
     ) -> Result<(), SourceError> {
         self.outbox.finish_message()?;
-        let (changes, hard_links) = (self.draft.changes(), self.hard_links.clone());
+        let (savepoint, hard_links) = (self.draft.savepoint(), self.hard_links.clone());
         let next = self.next.clone();
         self.tracking.recent = Marks::default();
         agent.await_break();
@@ -306,7 +306,7 @@ impl<'a> Reading<'a> {
             return passed;
         }
         self.outbox.discard();
-        self.draft.undo_after(changes);
+        self.draft.undo_after(savepoint);
         (self.hard_links, self.next) = (hard_links, next);
         self.next.add_events(&self.tracking.recent);
         passed

@@ -4,8 +4,11 @@ use std::{fs, sync::Arc};
 
 use fleet_types::{FleetName, limits::HOME_INDEX_PATH_BYTES};
 
-use super::fixture::Fixture;
-use crate::{Index, IndexMemory, SourceError, index::Entry};
+use super::fixture::{Fixture, Running};
+use crate::{
+    Index, IndexMemory, SourceError,
+    index::{Draft, Entry, Files, Name},
+};
 
 fn with_files(count: usize) -> Fixture {
     let fixture = Fixture::new();
@@ -96,4 +99,37 @@ fn an_index_counts_only_in_the_pool_that_it_has_claimed_last() {
     assert!(one.index.claim(&second, &"f".parse().unwrap()));
     read(&mut other, &first, "f").unwrap();
     assert!(!other.index.claim(&second, &"f".parse().unwrap()));
+}
+
+#[test]
+fn a_draft_holds_one_earlier_entry_of_a_path_and_still_finds_each_way_back() {
+    let (mut files, path) = (Files::default(), Name::from(&b"file"[..]));
+    let sized = |size: u64| Some(Entry { size, ..Entry::default() });
+    let size_in = |files: &Files| files.get(&path).map(|it| it.size);
+    let mut draft = Draft::new(&mut files);
+    draft.set(&path, sized(1));
+    draft.commit();
+    (2..=4).for_each(|size| draft.set(&path, sized(size)));
+    let savepoint: usize = draft.savepoint();
+    assert_eq!(savepoint, 1);
+    draft.set(&path, sized(5));
+    draft.undo_after(savepoint);
+    assert_eq!(size_in(draft.files()), Some(4));
+    draft.set(&path, None);
+    draft.set(&path, sized(6));
+    drop(draft);
+    assert_eq!(size_in(&files), Some(1));
+}
+
+#[test]
+fn the_index_takes_the_path_of_a_new_file_over_from_its_event() {
+    let mut fixture = Fixture::watched();
+    fixture.sync_with(Some(&Running));
+    fixture.write("new", "1");
+    let mut index: Index = std::mem::take(&mut fixture.index);
+    let failing = &mut |_| Err(std::io::Error::other("the connection broke"));
+    fixture.source().sync(&mut index, Some(&Running), failing).unwrap_err();
+    let marked: Name = index.tracking.unsent.name(b"new").unwrap().clone();
+    fixture.source().sync(&mut index, Some(&Running), &mut |_| Ok(())).unwrap();
+    assert!(Arc::ptr_eq(&marked, &index.files.name(b"new")));
 }
