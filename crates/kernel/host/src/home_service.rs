@@ -543,12 +543,16 @@ impl HomeCopyService for HomeService {
             return Err(refused(Code::Unavailable, "NOT_PERMITTED", why));
         }
         let abilities = Abilities { takes_extended_attributes: start.takes_extended_attributes };
+        let replaces_index: bool = start.base == 0 && start.point.is_empty();
+        if replaces_index {
+            homes.serving.forget(&agent, reader).await;
+        }
         let index = if start.base == 0 { listed(&mut requests).await? } else { Index::default() };
         let alone = match is_for_history(&start) {
             true => None,
             false => Some(homes.serving.alone(&agent, reader).await),
         };
-        if start.base == 0 && start.point.is_empty() {
+        if replaces_index {
             homes.demands.note_safe_round(&(agent.clone(), generation), reader, None);
         }
         let copy = if start.base == 0 {

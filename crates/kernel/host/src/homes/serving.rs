@@ -20,7 +20,7 @@ use crate::{
         long_freezes::LongFreezes,
         quiet::Quiet,
         table::NodeHomes,
-        turns::Turns,
+        turns::{Turns, apart},
         writes::{EarlyRound, WrittenHomes},
     },
     node::FULL_PASS_PAUSE,
@@ -223,6 +223,16 @@ impl Serving {
         indexes.remove(&(agent.clone(), reader)).map(|(remembered, _)| remembered)
     }
 
+    /// Frees the index of a copy whose node is about to list its files, so that the daemon does not
+    /// hold both. Does nothing during a round.
+    pub(crate) async fn forget(&self, agent: &AgentId, reader: NodeId) {
+        let Ok(_alone) = self.round_lock(agent, reader).try_lock_owned() else { return };
+        if let Some(outdated) = self.take(agent, reader) {
+            // This fails only if the daemon is stopping.
+            let _ = apart(move || drop(outdated)).await;
+        }
+    }
+
     /// Remembers what the copy of `reader` has. This blocks.
     pub(crate) fn remember(&self, agent: &AgentId, reader: NodeId, remembered: Remembered) {
         let of_fleet: Indexes = self.indexes_of(agent);
@@ -301,6 +311,20 @@ mod tests {
         let begin = |reader| serving.alone(&agent, NodeId(reader)).now_or_never();
         let _first_copy = begin(3).unwrap();
         assert!(begin(2).is_some() && begin(3).is_none());
+    }
+
+    #[tokio::test]
+    async fn a_list_frees_the_index_of_its_copy_unless_a_round_runs() {
+        let serving: Serving = Serving::start();
+        let key: (AgentId, NodeId) = ("f/a".parse().unwrap(), NodeId(2));
+        let abilities = Abilities { takes_extended_attributes: true };
+        serving.remember(&key.0, key.1, Remembered::listed(Index::default(), abilities));
+        let round = serving.alone(&key.0, key.1).await;
+        serving.forget(&key.0, key.1).await;
+        assert!(serving.numbers_of(&key, 0).is_some());
+        drop(round);
+        serving.forget(&key.0, key.1).await;
+        assert!(serving.numbers_of(&key, 0).is_none());
     }
 
     #[test]
