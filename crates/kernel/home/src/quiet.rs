@@ -14,6 +14,7 @@ use crate::{
     marks::{Mark, Marks},
     source::SWEEP_ROUNDS,
     tree::{Seen, Tree},
+    watch::Watch,
 };
 
 /// Returns whether all marked paths have the attributes with which a round has read them.
@@ -65,13 +66,13 @@ impl Index {
         is_equal
     }
 
-    /// Returns whether [`Index::verify`] is worth a call. This reads no file.
+    /// Returns whether [`Index::verify`] is worth a call. This waits for no flood of events.
     pub fn seems_unchanged(&self) -> bool {
         let Self { files, tracking } = self;
         let is_copied = |inode: &u64| files.names_of(*inode).next().is_some();
         tracking.is_settled
             && !tracking.mappings.writable.iter().any(is_copied)
-            && tracking.has_no_events()
+            && tracking.watch.as_ref().is_some_and(Watch::seems_quiet)
     }
 
     /// Calls `tell` as soon as [`Index::has_writes`] holds, and drops the function of an earlier

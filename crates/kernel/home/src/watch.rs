@@ -21,6 +21,7 @@ use std::{
     mem::MaybeUninit,
     os::fd::{AsRawFd, OwnedFd},
     sync::{Arc, Mutex, MutexGuard},
+    time::{Duration, Instant},
 };
 
 use rustix::{
@@ -43,6 +44,9 @@ use crate::{
 /// Size of the buffer for events, and the smallest size of an event, in bytes.
 const BUFFER_BYTES: usize = 16 << 10;
 const EVENT_BYTES_MIN: u64 = 16;
+/// Time for which [`Shared::drain`] leaves a queue alone that has overflowed. Its HOMEs need a walk
+/// anyway, and a flood would keep the daemon busy at the expense of other fleets.
+const FLOOD_PAUSE: Duration = Duration::from_millis(250);
 /// Number of files that take less time to compare than to watch.
 const FEW_FILES: usize = 64;
 
@@ -82,6 +86,10 @@ pub struct Watcher {
 pub(crate) struct Shared {
     pub(crate) queue: OwnedFd,
     watches: Arc<Watches>,
+    /// A reader of the queue holds this lock until `state` has its events. The value is the end of
+    /// the latest [`FLOOD_PAUSE`].
+    reading: Mutex<Option<Instant>>,
+    /// Nobody holds this lock while reading the queue, because async tasks need it.
     state: Mutex<State>,
 }
 
@@ -155,12 +163,16 @@ impl Watcher {
 impl Shared {
     fn new(watches: Arc<Watches>) -> io::Result<Arc<Self>> {
         let queue = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
-        Ok(Arc::new(Self { queue, watches, state: Mutex::default() }))
+        Ok(Arc::new(Self { queue, watches, reading: Mutex::default(), state: Mutex::default() }))
     }
 
-    /// Empties the queue.
-    pub(crate) fn drain(&self) {
-        drop(self.current_state());
+    /// Empties the queue, unless another reader does so or the queue has just overflowed.
+    pub(crate) fn drain(&self, now: Instant) {
+        if let Ok(mut paused_until) = self.reading.try_lock()
+            && paused_until.is_none_or(|end| end <= now)
+        {
+            self.read(&mut paused_until, u64::MAX);
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -169,18 +181,20 @@ impl Shared {
 
     /// Returns the state after all events that the kernel has queued so far.
     fn current_state(&self) -> MutexGuard<'_, State> {
-        let mut state = self.state();
-        let watched: usize = state.directories.len();
-        if self.read_events(&mut state).is_err() {
-            state.lose_events();
-        }
-        self.watches.give_back(watched - state.directories.len());
-        state
+        self.read(&mut self.reading.lock().expect("no holder panics"), u64::MAX);
+        self.state()
     }
 
-    fn read_events(&self, state: &mut State) -> Result<(), Errno> {
+    /// Reads whole buffers until `count` events are noted, or all that are queued.
+    fn read(&self, paused_until: &mut Option<Instant>, count: u64) {
+        if self.read_events(paused_until, count).is_err() {
+            self.state().lose_events();
+        }
+    }
+
+    fn read_events(&self, paused_until: &mut Option<Instant>, count: u64) -> Result<(), Errno> {
         // Later events can wait. Otherwise a busy agent could keep this loop running.
-        let mut events_left = ioctl_fionread(&self.queue)? / EVENT_BYTES_MIN;
+        let mut events_left = count.min(ioctl_fionread(&self.queue)? / EVENT_BYTES_MIN);
         let mut buffer = [MaybeUninit::uninit(); BUFFER_BYTES];
         let mut events = inotify::Reader::new(&self.queue, &mut buffer);
         while events_left > 0 || !events.is_buffer_empty() {
@@ -190,7 +204,13 @@ impl Shared {
             };
             events_left = events_left.saturating_sub(1);
             let name = event.file_name().map_or(&[][..], |name| name.to_bytes());
+            if event.events().contains(ReadFlags::QUEUE_OVERFLOW) {
+                *paused_until = Some(Instant::now() + FLOOD_PAUSE);
+            }
+            let mut state = self.state();
+            let watched: usize = state.directories.len();
             state.note(event.wd(), event.events(), name);
+            self.watches.give_back(watched - state.directories.len());
         }
         Ok(())
     }
@@ -303,7 +323,7 @@ impl Watch {
     }
 
     /// Returns whether a file outside `skip` was written since the last [`Watch::take`]. The answer
-    /// may lack the events of the last 50 ms, so that the question needs no system call.
+    /// may lack the latest events, so that the question needs no system call.
     pub(crate) fn has_writes(&self, skip: &Skip) -> bool {
         self.shared.state().homes.get(&self.id).is_some_and(|home| home.has_writes(skip))
     }
@@ -323,6 +343,14 @@ impl Watch {
     /// Returns whether nothing has changed since the last [`Watch::take`].
     pub(crate) fn is_quiet(&self) -> bool {
         self.shared.current_state().homes.get(&self.id).is_some_and(|home| home.marks.is_empty())
+    }
+
+    /// Like [`Watch::is_quiet`], but waits for no flood of events, and so may miss a change.
+    pub(crate) fn seems_quiet(&self) -> bool {
+        if let Ok(mut paused_until) = self.shared.reading.try_lock() {
+            self.shared.read(&mut paused_until, 1);
+        }
+        self.shared.state().homes.get(&self.id).is_some_and(|home| home.marks.is_empty())
     }
 }
 

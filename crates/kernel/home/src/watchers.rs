@@ -13,7 +13,7 @@ use std::{
         Arc, Mutex, MutexGuard, Weak,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use fleet_types::{FleetName, share};
@@ -148,7 +148,7 @@ impl Watchers {
         let _ = rustix::io::read(&self.added, &mut [0; 8]);
         for (queue, polled) in queues.iter().zip(&polled) {
             if !polled.revents().is_empty() {
-                queue.drain();
+                queue.drain(Instant::now());
             }
         }
         std::thread::sleep(BATCH_PAUSE);

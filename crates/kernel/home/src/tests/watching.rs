@@ -6,7 +6,7 @@ use std::{
     num::NonZeroUsize,
     panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use fleet_proto::home::{SyncEnd, SyncResponse};
@@ -319,6 +319,27 @@ fn a_flood_of_events_spoils_only_the_fleets_that_share_its_queue() {
         assert_eq!(quiet.index.has_no_events(), can_raise);
         assert_eq!(fs::read_to_string(limit).ok().as_deref(), can_raise.then_some("8"));
     }
+}
+
+#[test]
+fn the_thread_pauses_after_a_flood_but_a_round_misses_nothing() {
+    let mut fixture = Fixture::watched();
+    let files = ["one", "other"].map(|it| fs::File::create(fixture.home.join(it)).unwrap());
+    fixture.sync_with(Some(&Running));
+    let (queue, before) = (fixture.watcher.as_ref().unwrap().queues()[0].clone(), Instant::now());
+    let queued = fs::read_to_string("/proc/sys/fs/inotify/max_queued_events").unwrap();
+    for file in files.iter().cycle().take(queued.trim().parse::<usize>().unwrap() + 1) {
+        std::os::unix::fs::FileExt::write_all_at(file, b"x", 0).unwrap();
+    }
+    fixture.sync_with(Some(&Running));
+    fixture.write("during the pause", "1");
+    queue.drain(before);
+    assert!(!fixture.index.has_writes());
+    fixture.sync_with(Some(&Running));
+    fixture.assert_equal();
+    fixture.write("after the pause", "1");
+    queue.drain(Instant::now() + Duration::from_secs(1));
+    assert!(fixture.index.has_writes());
 }
 
 #[test]
