@@ -22,7 +22,7 @@ pub use super::fetching::{SavedHome, download_each};
 use super::fetching::{clear, fetch, finish};
 use crate::{
     homes::{backup_files::download, restored::mark_restored},
-    host::Host,
+    host::{Host, points::begin_transfer},
 };
 
 /// Downloads one HOME below `to`, and returns its directory.
@@ -51,6 +51,7 @@ pub(crate) async fn download_home(
     let key = request.agent.clone().unwrap_or_default();
     let agent = parse_agent(&key.fleet, &key.agent);
     let agent = agent.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let _transfer = begin_transfer(&agent)?;
     let replacing = host.begin_replacing(&agent).await?;
     let label = HomeLabel { uid: request.uid, generation: request.generation };
     let replace = move |cancelled| {

@@ -20,7 +20,7 @@ use tonic::{Code, Status, transport::Channel};
 use super::{download::fetch_home, fetching::clear};
 use crate::{
     homes::{backup_files::download, serving::DOWNLOADED},
-    host::Host,
+    host::{Host, points::begin_transfer},
 };
 
 type Downloads = BTreeMap<(AgentId, NodeId), PathBuf>;
@@ -98,6 +98,7 @@ pub(super) async fn download_for(
     let key: AgentKey = request.agent.clone().unwrap_or_default();
     let agent: AgentId = parse_agent(&key.fleet, &key.agent)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let _transfer = begin_transfer(&agent)?;
     let offer: Offer = Offer::begin(&host, &agent, NodeId(recipient.node_id))?;
     let runtime: Handle = Handle::current();
     // One thread does all steps, so that no thread of the async runtime deletes the files.

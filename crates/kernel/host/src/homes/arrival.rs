@@ -295,9 +295,13 @@ impl NodeHomes {
             point: String::new(),
             replaces_newer: true,
         };
+        let party = (agent.fleet.clone(), NodeId(remote.source.node_id));
         let mut silent_since = None;
         loop {
-            match self.update(&CancellationToken::new(), &remote).await {
+            let place = self.arrivals.take(&party).await;
+            let updated = self.update(&CancellationToken::new(), &remote).await;
+            drop(place);
+            match updated {
                 // The agent has stopped there, but that node may not have noticed yet.
                 Ok(end) if !end.r#final && end.generation + 1 == assignment.generation => {
                     sleep(STOPPING_PAUSE).await;

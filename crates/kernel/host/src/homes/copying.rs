@@ -327,7 +327,7 @@ impl NodeHomes {
         requests: Vec<Part>,
     ) -> Result<Responses, CopyError> {
         let channel = match requests.first() {
-            Some(Part::Start(start)) if start.is_first => self
+            Some(Part::Start(start)) if start.is_first || start.inherits => self
                 .peers_of_first_copies
                 .channel(NodeId(remote.source.node_id), &remote.source.address)?,
             _ => self.channel(&remote.source)?,

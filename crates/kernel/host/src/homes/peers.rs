@@ -5,12 +5,19 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use fleet_client::Identity;
+use fleet_client::{Identity, STREAMS_MAX};
 use fleet_proto::home::{UpdateCopyRequest, home_copy_service_client::HomeCopyServiceClient};
-use fleet_types::NodeId;
+use fleet_types::{NodeId, share};
 use tonic::{Status, transport::Channel};
 
-use crate::homes::demands::Ask;
+use crate::homes::{
+    demands::Ask,
+    turns::{Party, Pool, Turn},
+};
+
+/// Most open requests for rounds to one keeper. They wait for that node's calls, so two nodes would
+/// block each other if these requests left their rounds no streams.
+const ASKS_MAX: usize = STREAMS_MAX as usize / 4 * 3;
 
 /// Connections to the API of other nodes, with their addresses.
 pub(super) struct Peers {
@@ -39,11 +46,15 @@ impl Peers {
     /// rounds take longer would never be confirmed. The call ends with its connection, or when the
     /// leader names another keeper.
     pub(super) fn asking(self: Arc<Self>) -> Ask {
+        let places: Arc<Pool> = Arc::new(Pool::new(ASKS_MAX, share::most(ASKS_MAX)));
         Box::new(move |(node, address), (agent, generation), apply| {
             let channel: Result<Channel, Status> = self.channel(*node, address);
             let request: UpdateCopyRequest =
                 UpdateCopyRequest { agent: agent.to_string(), generation: *generation, apply };
+            let (places, party): (Arc<Pool>, Party) =
+                (places.clone(), (agent.fleet.clone(), *node));
             Box::pin(async move {
+                let _place: Turn = places.take(&party).await;
                 let Ok(mut keeper) = channel.map(HomeCopyServiceClient::new) else { return false };
                 keeper.update_copy(request).await.is_ok()
             })

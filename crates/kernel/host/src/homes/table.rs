@@ -14,18 +14,34 @@ use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     host::{AgentKey, HomeReport, HomeSource},
 };
-use fleet_types::{AgentId, Descent, NodeId, Owner, Standing};
+use fleet_types::{AgentId, Descent, NodeId, Owner, Standing, share};
 use tonic::{Status, transport::Channel};
 
 use crate::homes::{
-    abandoned::AbandonedHomes, backup_files::BackupFiles, checking::Checks, demands::Demands,
-    fleet_purging::FleetPurges, histories::KnownHistories, keeping::KeptCopies, last_use::LastUses,
-    marks::Marks, numbers::Numbers, peers::Peers, purging::Purges, resting::RestingCopies,
-    room::NodeRoom, serving::Serving, starts::Starts, turns::Turns, untold::UntoldFile,
+    abandoned::AbandonedHomes,
+    backup_files::BackupFiles,
+    checking::Checks,
+    demands::Demands,
+    fleet_purging::FleetPurges,
+    histories::KnownHistories,
+    keeping::KeptCopies,
+    last_use::LastUses,
+    marks::Marks,
+    numbers::Numbers,
+    peers::Peers,
+    purging::Purges,
+    resting::RestingCopies,
+    room::NodeRoom,
+    serving::Serving,
+    starts::Starts,
+    turns::{Pool, Turns},
+    untold::UntoldFile,
 };
 
 /// Common places for the updates of copies from one node, and as many for first copies.
 const UPDATES_MAX: usize = 8;
+/// Most HOMEs of arriving agents that are fetched from one node. Each may keep a thread there.
+const ARRIVALS_MAX: usize = 256;
 /// Shortest pause between two records on disk that a copy is current.
 const TOUCH_PAUSE: Duration = Duration::from_secs(30);
 
@@ -63,9 +79,11 @@ pub(crate) struct NodeHomes {
     /// The agents whose lost messages may be here; none until the leader has named them.
     with_losses: Mutex<Option<BTreeSet<AgentId>>>,
     pub(super) checks: Checks,
-    /// First copies and earlier states have connections and places of their own, so that small
-    /// updates overtake them.
+    /// First copies, earlier states and single transfers have connections and places of their own,
+    /// so that small updates overtake them.
     pub(super) peers_of_first_copies: Peers,
+    /// Places for the calls that fetch the HOMEs of arriving agents.
+    pub(super) arrivals: Pool,
     pub(crate) first_copies: Turns,
     /// Pause between two readings of all files.
     pub(crate) check_pause: Duration,
@@ -160,6 +178,7 @@ impl NodeHomes {
             with_losses: Mutex::default(),
             checks: Checks::new(data_dir.join("disk-damage")),
             peers_of_first_copies: Peers::new(identity),
+            arrivals: Pool::new(ARRIVALS_MAX, share::most(ARRIVALS_MAX)),
             first_copies: Turns::for_calls(UPDATES_MAX),
             check_pause,
             replacing: Mutex::default(),

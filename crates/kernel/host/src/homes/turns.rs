@@ -37,17 +37,17 @@ pub(crate) type Party = (FleetName, NodeId);
 pub(crate) type Turn = (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit);
 
 /// A bound for each other node, with a share for each fleet.
-struct Pool {
+pub(super) struct Pool {
     shares: Places<Party>,
     bounds: Places<NodeId>,
 }
 
 impl Pool {
-    fn new(bound: usize, share: usize) -> Self {
+    pub(super) fn new(bound: usize, share: usize) -> Self {
         Self { shares: Places::new(share), bounds: Places::new(bound) }
     }
 
-    async fn take(&self, party: &Party) -> Turn {
+    pub(super) async fn take(&self, party: &Party) -> Turn {
         (Some(self.shares.take(party.clone()).await), self.bounds.take(party.1).await)
     }
 }

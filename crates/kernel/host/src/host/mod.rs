@@ -14,7 +14,7 @@ mod builds;
 mod homes;
 mod measuring;
 mod own_states;
-mod points;
+pub(crate) mod points;
 pub(crate) mod readiness;
 mod room;
 mod secrets;

@@ -46,7 +46,7 @@ const ARRIVAL_POLL: Duration = Duration::from_millis(50);
 /// The exports, imports and restores on this node. Each has a thread.
 static TRANSFERS: LazyLock<Pool<FleetName>> = LazyLock::new(|| Pool::with_reserve(128));
 
-fn begin_transfer(agent: &AgentId) -> Result<Part<FleetName>, Status> {
+pub(crate) fn begin_transfer(agent: &AgentId) -> Result<Part<FleetName>, Status> {
     TRANSFERS.take(agent.fleet.clone()).ok_or_else(|| {
         held_back::note(&agent.fleet, "transfers of HOMEs");
         let why: String = format!(
