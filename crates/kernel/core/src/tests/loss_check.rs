@@ -105,6 +105,27 @@ fn an_agent_needs_a_second_matching_node() {
     assert_eq!(admit(&state, &fleet), Ok(()), "those of another rack are in nobody's way");
 }
 
+/// An anti-affine agent matches two nodes, and the first agent of its call takes one of them. The
+/// loss of that node leaves nobody out, because the first agent matches a third node.
+#[test]
+fn only_the_loss_of_its_own_node_leaves_an_agent_without_a_second_node() {
+    let size = |rack| Size { ports: 399, memory_gib: 8, rack, version: 1 };
+    let anywhere = asking(Ask { memory: GIB, distinct: true, ..PLAIN });
+    let racked = asking(Ask { memory: GIB, distinct: true, rack: Some(0), ..PLAIN });
+    let admit_both = |state: &State, nodes: &[NodeId]| {
+        admit(state, &[(anywhere.clone(), nodes[0]), (racked.clone(), nodes[1])])
+    };
+
+    let smaller = |rack| Size { ports: 199, memory_gib: 4, ..size(rack) };
+    let (state, nodes) = cluster(&[size(0), smaller(0), smaller(1)]);
+    assert_eq!(admit_both(&state, &nodes), Ok(()), "only the largest node counts");
+
+    let (state, nodes) = cluster(&[size(0), size(0), size(1)]);
+    let (agent, lost) = ("f0/new1".parse().unwrap(), state.nodes()[&nodes[1]].name.clone());
+    let refusal = Rejection::NoPlaceAfterLoss { agent, lost, anti_affine: true };
+    assert_eq!(admit_both(&state, &nodes), Err(refusal));
+}
+
 /// Two agents of a fleet are anti-affine, and another agent takes the last slot on a node without
 /// them.
 #[test]
