@@ -235,7 +235,7 @@ impl<'a> LossCheck<'a> {
     }
 
     /// Refuses the new agents after the first `known` ones if one of them would match no other node
-    /// after the loss of a node, whatever room there is.
+    /// after the loss of its own node, whatever room there is.
     fn have_others(&self, known: usize) -> Result<(), Rejection> {
         let index = self.state.index();
         for alike in self.drafted[known..].chunk_by(Drafted::is_like) {
@@ -259,8 +259,10 @@ impl<'a> LossCheck<'a> {
             if spec.class == AgentClass::Pinned || eligible.len() > taken {
                 continue;
             }
-            if let Some(lost) = index.nodes_of(eligible).find(|id| index.totals.is_largest(*id)) {
-                return Err(self.no_place(id.clone(), lost));
+            // The loss of another eligible node leaves these agents where they are.
+            let mut placed = alike.iter().filter(in_eligible).filter_map(|it| Some((it, it.node?)));
+            if let Some((agent, lost)) = placed.find(|(_, node)| index.totals.is_largest(*node)) {
+                return Err(self.no_place(agent.id.clone(), lost));
             }
         }
         Ok(())
