@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fleet_types::{AgentId, NodeId, Owner};
-use proptest::{prelude::*, test_runner::RngSeed};
+use proptest::prelude::*;
 
 use crate::{
     scheduler::{
@@ -227,8 +227,6 @@ fn ask() -> impl Strategy<Value = Ask> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
     #[test]
     fn balance_always_comes_to_rest(
         memory_gib in proptest::collection::vec(1_u64..20, 2..7),

@@ -3,10 +3,7 @@
 use std::{cell::RefCell, collections::BTreeSet};
 
 use fleet_types::{Day, ResourceLimits, SecretName};
-use proptest::{
-    prelude::*,
-    test_runner::{RngSeed, TestRunner},
-};
+use proptest::{prelude::*, test_runner::TestRunner};
 
 use super::{
     fixtures::{command, fleet, with_nodes},
@@ -239,10 +236,7 @@ fn purge_without_stops(state: &mut State) {
 
 /// Runs random histories that end with a purge. Returns the refusals that they met, or the failure.
 fn run_histories(config: ProptestConfig) -> Result<BTreeSet<&'static str>, String> {
-    let mut config = ProptestConfig { failure_persistence: None, cases: 300, ..config };
-    if config.rng_seed == RngSeed::Random {
-        config.rng_seed = RngSeed::Fixed(1);
-    }
+    let config = ProptestConfig { failure_persistence: None, cases: 300, ..config };
     let refusals = RefCell::new(BTreeSet::new());
     let histories = prop::collection::vec((any::<[u8; 4]>(), prop::bool::weighted(0.25)), 1..150);
     let run = |steps: Vec<([u8; 4], bool)>| {
@@ -286,11 +280,7 @@ fn the_histories_notice_planted_mistakes() {
     for (mistake, sign) in
         [(Mistake::BoundsIgnoreEdits, "assertion failed"), (Mistake::PurgeKeepsSecrets, "Secret(")]
     {
-        let config = ProptestConfig {
-            max_shrink_iters: 0,
-            rng_seed: RngSeed::Fixed(1),
-            ..ProptestConfig::default()
-        };
+        let config = ProptestConfig { max_shrink_iters: 0, ..ProptestConfig::default() };
         let failure = mistake.during(|| run_histories(config)).unwrap_err();
         assert!(failure.contains(sign), "{failure}");
     }

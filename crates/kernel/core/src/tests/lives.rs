@@ -3,10 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_types::{AgentId, FleetName, Timestamp};
-use proptest::{
-    prelude::*,
-    test_runner::{RngSeed, TestRunner},
-};
+use proptest::{prelude::*, test_runner::TestRunner};
 
 use super::{
     bounds::next_of_purge,
@@ -210,7 +207,6 @@ fn run_histories(rules: u32, states_ids: bool) -> Result<(usize, BTreeSet<&'stat
         failure_persistence: None,
         cases: 12,
         max_shrink_iters: 0,
-        rng_seed: RngSeed::Fixed(1),
         ..ProptestConfig::default()
     };
     let seen = std::cell::RefCell::new((0, BTreeSet::new()));

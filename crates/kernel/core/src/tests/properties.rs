@@ -1,7 +1,5 @@
 //! Random histories: after any commands in any order, the state is sound, replicas agree, and
 //! neither the store nor a snapshot loses anything.
-//!
-//! The histories are the same in every run. Set `PROPTEST_RNG_SEED` to a number to try others.
 
 use std::{
     cell::RefCell,
@@ -11,7 +9,7 @@ use std::{
 use fleet_types::{AgentClass, AgentId, Epoch, FleetName, Generation, Labels, NodeId, Revision};
 use proptest::{
     prelude::*,
-    test_runner::{RngSeed, TestCaseResult, TestRunner},
+    test_runner::{TestCaseResult, TestRunner},
 };
 use strum::VariantNames;
 
@@ -198,11 +196,7 @@ fn check_planner(state: &State, number: usize) -> TestCaseResult {
 
 #[test]
 fn any_history_leaves_a_sound_state() {
-    let mut config =
-        ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) };
-    if config.rng_seed == RngSeed::Random {
-        config.rng_seed = RngSeed::Fixed(1);
-    }
+    let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(300) };
     let rules = prop_oneof![3 => Just(RULES), 1 => Just(OLDEST_PEER)];
     let histories = (rules, proptest::collection::vec(step(), 1..160));
     let seen = RefCell::new(Seen::default());
