@@ -412,7 +412,7 @@ fn earlier_states_follow_the_copy_and_a_removal_names_those_that_would_be_lost()
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     cluster.ok(&["fleet", "create", "f"]);
     create(&cluster, "f/a", &[]);
-    // If the hourly state had the same memory as the saved one, the transfer would not read it.
+    // The hourly state comes first, so that only the saved states have the memory "linked".
     let (host, keeper) = remember(&cluster, "f/a", "first");
     until(30, "an hourly state", || earlier_states(&cluster, keeper).concat().find("hourly-"));
     remember(&cluster, "f/a", "linked");
@@ -431,10 +431,16 @@ fn earlier_states_follow_the_copy_and_a_removal_names_those_that_would_be_lost()
 
     // The copies on both keepers go on while the transfer of a state hangs.
     let store = |host: u32| cluster.folder(host, "fleets").join(".homes/f/a");
-    let left = saved.iter().find(|name| name.starts_with("left-")).unwrap();
-    let file = format!("--trace-path=/var/lib/fleets/.homes/f/a/points/{left}/memory");
-    let hang = ["--trace=lseek", &file, "--inject=lseek:delay_enter=600s"];
-    let hanging = Trace::start(daemons[keeper as usize - 1], &hang);
+    // All states hang, because the keeper may have fetched the replaced HOME by now, and the new
+    // keeper may take that one state from the agent's node.
+    let traced = |state: &String| {
+        ["diary", "memory"]
+            .map(|file| format!("--trace-path=/var/lib/fleets/.homes/f/a/points/{state}/{file}"))
+    };
+    let files: Vec<String> = saved.iter().flat_map(traced).collect();
+    let hang = ["--trace=lseek", "--inject=lseek:delay_enter=600s"];
+    let options: Vec<&str> = files.iter().map(String::as_str).chain(hang).collect();
+    let hanging = Trace::start(daemons[keeper as usize - 1], &options);
     cluster.ok(&["node", "drain", &node, "--no-wait"]);
     for word in ["one", "two", "three"] {
         remember(&cluster, "f/a", word);
@@ -442,9 +448,7 @@ fn earlier_states_follow_the_copy_and_a_removal_names_those_that_would_be_lost()
             let copied = fs::read_to_string(store(other).join("copy/memory")).ok()?;
             (copied.trim() == word).then_some(())
         });
-        until(30, "a transfer", || {
-            ["arriving/new", "new"].into_iter().find(|it| store(other).join(it).exists())
-        });
+        until(30, "a transfer", || store(other).join("arriving/new").exists().then_some(()));
     }
     drop(hanging);
 
