@@ -16,8 +16,16 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Starts `strace` with further `options`, and waits until it has attached.
+    /// Starts `strace` with further `options`, and waits until it has attached to all threads.
     pub fn start(pid: u32, options: &[&str]) -> Self {
+        // `strace` can miss a thread that starts while it attaches, and never looks again.
+        until(30, "a trace of all threads", || {
+            let trace: Self = Self::attach(pid, options);
+            are_all_threads_traced(pid).then_some(trace)
+        })
+    }
+
+    fn attach(pid: u32, options: &[&str]) -> Self {
         let output = NamedTempFile::new().unwrap();
         let messages = NamedTempFile::new().unwrap();
         let mut command = Command::new("strace");
@@ -35,6 +43,13 @@ impl Trace {
         let calls = fs::read_to_string(&self.output).unwrap();
         calls.lines().filter(|call| call.contains(text)).map(String::from).collect()
     }
+}
+
+fn are_all_threads_traced(pid: u32) -> bool {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    // A thread that has ended meanwhile has no status.
+    let mut statuses = threads.filter_map(|it| fs::read_to_string(it.path().join("status")).ok());
+    statuses.all(|status| !status.contains("\nTracerPid:\t0\n"))
 }
 
 impl Drop for Trace {
