@@ -98,9 +98,12 @@ fn an_agent_starts_once_a_full_disk_has_room_again() {
     assert!(Command::new("kill").args(["-9", &pid]).status().expect("kill").success());
     let why = until(20, "a start that fails", || {
         let agent = cluster.agent("f/a");
-        (agent["state"] == "STATE_BACKING_OFF").then(|| agent["stateMessage"].to_string())
+        let why = agent["stateMessage"].to_string();
+        // The kill alone may let the agent back off, before any start has failed.
+        let is_kept = why.contains("kept from starting for now");
+        (agent["state"] == "STATE_BACKING_OFF" && is_kept).then_some(why)
     });
-    assert!(why.contains("kept from starting for now") && why.contains("No space left"), "{why}");
+    assert!(why.contains("No space left"), "{why}");
     fs::remove_file(homes.join("fill")).expect("a file of ours");
     cluster.wait_ready("f/a", 1, 30);
     let again = ["started again after start 1: ended by itself with signal 9"];
