@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use fleet_proto::{
     error::reason,
-    v1::{self, AgentSpec, Role, change_service_client::ChangeServiceClient, home_policy::Mode},
+    v1::{
+        self, AgentSpec, Role, change_service_client::ChangeServiceClient, home_policy::Mode,
+        schedule_service_client::ScheduleServiceClient,
+    },
 };
 use fleet_testbed::{Sickness, Testbed, agent_request, run, within};
 use tokio::time::sleep;
-use tonic::Status;
+use tonic::{Request, Status};
 
 /// Adds two voters, of which one has the rules of the last release.
 async fn join_older_voter(bed: &mut Testbed) {
@@ -58,5 +61,45 @@ fn a_dry_run_refuses_what_an_older_voter_cannot_read() {
 
         let plain = v1::CreateAgentRequest { validate_only: true, ..agent_request("f/b", |_| {}) };
         assert_eq!(told(Box::pin(agents.create_agent(plain)).await), "accepted");
+    });
+}
+
+fn stating<T>(id: &str, message: T) -> Request<T> {
+    let mut request: Request<T> = Request::new(message);
+    request.metadata_mut().insert(fleet_client::IF_ID_HEADER, id.parse().unwrap());
+    request
+}
+
+#[test]
+fn a_dry_run_refuses_an_id_that_an_older_voter_cannot_check() {
+    run(async |bed| {
+        join_older_voter(bed).await;
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        let mut changes = ChangeServiceClient::new(bed.admin());
+        let fleet = v1::Fleet { name: "fleets/f".into(), priority: 5, ..Default::default() };
+        let mut update = v1::UpdateFleetRequest { fleet: Some(fleet), ..Default::default() };
+        update.update_mask.get_or_insert_default().paths.push("priority".into());
+        let updated = Box::pin(changes.update_fleet(update)).await.unwrap().into_inner();
+        let id: String = updated.fleet.unwrap().unique_id;
+
+        let mut schedules = ScheduleServiceClient::new(bed.admin());
+        let mut answers: Vec<String> = Vec::new();
+        for validate_only in [false, true] {
+            let fleet: String = "fleets/f".into();
+            let undo = v1::UndoChangeRequest { fleet, validate_only, ..Default::default() };
+            answers.push(told(Box::pin(changes.undo_change(stating(&id, undo))).await));
+
+            let schedule = Some(v1::Schedule {
+                name: "fleets/f/schedules/s".into(),
+                recipient: "a".into(),
+                cron: "0 9 * * *".into(),
+                text: "report".into(),
+                ..Default::default()
+            });
+            let set = v1::SetScheduleRequest { schedule, validate_only, ..Default::default() };
+            answers.push(told(Box::pin(schedules.set_schedule(stating(&id, set))).await));
+        }
+        assert_eq!(answers, ["VOTER_TOO_OLD"; 4]);
     });
 }

@@ -119,6 +119,17 @@ fn server_of(uri: &Uri) -> String {
     uri.authority().map(ToString::to_string).unwrap_or_default()
 }
 
+fn request_to(uri: Uri, body: Option<&Value>) -> Option<Request<Bytes>> {
+    let uri: String = origin_of(&uri)? + uri.path();
+    let request = match body {
+        Some(body) => Request::post(uri)
+            .header(CONTENT_TYPE, "application/json")
+            .body(Bytes::from(body.to_string())),
+        None => Request::get(uri).body(Bytes::new()),
+    };
+    request.ok()
+}
+
 impl Proxy {
     /// Returns those addresses of a server that an agent may reach.
     async fn open_addresses(&self, agent: &Assignment, uri: &Uri) -> Option<Vec<SocketAddr>> {
@@ -154,14 +165,7 @@ impl Proxy {
     ) -> Option<(StatusCode, Value)> {
         let addresses = self.open_addresses(agent, &uri).await?;
         let options = Options { addresses, ..Options::default() };
-        let url: String = origin_of(&uri)? + uri.path();
-        let request = match body {
-            Some(body) => Request::post(url)
-                .header(CONTENT_TYPE, "application/json")
-                .body(Bytes::from(body.to_string())),
-            None => Request::get(url).body(Bytes::new()),
-        };
-        let answer = fetch(request.ok()?, &options, LIMITS).await.ok()?;
+        let answer = fetch(request_to(uri, body)?, &options, LIMITS).await.ok()?;
         Some((answer.status(), serde_json::from_slice(answer.body()).unwrap_or_default()))
     }
 
@@ -236,6 +240,14 @@ mod tests {
         assert_eq!(ask(pace, "a.test", |_| Some((429, 0))).await, (1, false));
         assert_eq!(ask(pace, "a.test", |_| Some((200, 1))).await, (0, false));
         assert_eq!(ask(pace, "b.test", |_| Some((200, 1))).await, (1, true));
+    }
+
+    #[test]
+    fn a_request_keeps_the_query_of_its_address() {
+        let uri: Uri = Uri::from_static("https://a.test/waiting?token=t");
+        for body in [None, Some(&Value::Null)] {
+            assert_eq!(request_to(uri.clone(), body).unwrap().uri(), &uri);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -111,6 +111,23 @@ mod tests {
     }
 
     #[test]
+    fn a_named_folder_that_git_ignores_needs_store() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir_all(folder.path().join("keys/old")).unwrap();
+        fs::write(folder.path().join("keys/old/key.json"), "swordfish").unwrap();
+        let mut beside = Directory(folder.path());
+        beside.read("keys", &mut |_| Ok(())).unwrap();
+        fs::write(folder.path().join(".gitignore"), "keys/").unwrap();
+        for name in ["keys", "keys/old"] {
+            let refusal = beside.read(name, &mut |_| Ok(())).unwrap_err();
+            assert!(refusal.to_string().contains("gitignored: store"), "{refusal}");
+            assert!(beside.read_with(name, GitIgnored::Skip, &mut |_| Ok(())).is_err());
+            beside.read_with(name, GitIgnored::Store, &mut |_| Ok(())).unwrap();
+        }
+        beside.read_with(".", GitIgnored::Skip, &mut |_| Ok(())).unwrap();
+    }
+
+    #[test]
     fn a_missing_file_and_a_link_in_a_folder_are_named() {
         let folder = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("elsewhere", folder.path().join("link")).unwrap();
