@@ -21,8 +21,8 @@ impl Folder for Directory<'_> {
     }
 
     fn read(&mut self, from: &str, add: &mut dyn FnMut(ManifestFile) -> Result<()>) -> Result<()> {
+        gitignore::refuse_ignored_source(self.0, from)?;
         gitignore::refuse_ignored(&self.0.join(from))?;
-        gitignore::refuse_ignored_file(self.0, from)?;
         self.read_with(from, GitIgnored::Store, add)
     }
 
@@ -34,7 +34,7 @@ impl Folder for Directory<'_> {
         add: &mut dyn FnMut(ManifestFile) -> Result<()>,
     ) -> Result<()> {
         if ignored == GitIgnored::Skip {
-            gitignore::refuse_ignored_file(self.0, from)?;
+            gitignore::refuse_ignored_source(self.0, from)?;
         }
         let reading = |path: &Path| format!("reading {}", path.display());
         let source = self.0.join(from);

@@ -74,17 +74,15 @@ pub(super) fn refuse_ignored(source: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Refuses the single file `from` if Git ignores that file, or a folder on the way to it.
-pub(super) fn refuse_ignored_file(directory: &Path, from: &str) -> Result<()> {
+/// Refuses the file or folder `from` if Git ignores it, or a folder on the way to it.
+pub(super) fn refuse_ignored_source(directory: &Path, from: &str) -> Result<()> {
     // The read that follows names a missing file.
-    let Some(file) = directory.join(from).canonicalize().ok().filter(|it| it.is_file()) else {
-        return Ok(());
-    };
+    let Ok(source) = directory.join(from).canonicalize() else { return Ok(()) };
     let directory: PathBuf = directory.join(".").canonicalize()?;
-    let top = file.ancestors().find(|it| *it == directory).or(file.parent()).unwrap_or(&file);
+    let top = source.ancestors().find(|it| *it == directory).or(source.parent()).unwrap_or(&source);
     ensure!(
-        kept_from(top, &file)?.contains(&file),
-        "Git ignores {from:?}, and such files often hold keys: store it as a secret, or write \
+        kept_from(top, &source)?.contains(&source),
+        "Git ignores {from:?}, and such files often hold keys: store keys as secrets, or write \
          `gitignored: store` beside `from` in a manifest"
     );
     Ok(())
