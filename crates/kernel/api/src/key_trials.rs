@@ -7,23 +7,34 @@
 use std::time::Duration;
 
 use fleet_control::leader::hosting::trials::Trials;
+use fleet_core::State;
 use fleet_proto::{
     error::status,
     v1::{ModelTrial, SetSecretResponse, model_trial::State as Verdict},
 };
-use fleet_types::{FleetName, SecretName};
+use fleet_types::{AgentId, FleetName, SecretName};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
 
 use crate::Api;
 
 /// Time after which `SetSecret` answers without a result for a value that is stored already,
-/// because most clients repeat a call after 5 s.
+/// because most clients repeat a call after 5 s. An update waits as long for the nodes.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest wait for the nodes to get a key. With the longest trial, a call lasts under 230 s.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(25);
 /// Pause between two looks in that wait.
 const ARRIVAL_PAUSE: Duration = Duration::from_millis(100);
+/// The fields of fleets and agents that a node gets with its routes.
+const MODEL_FIELDS: [&str; 7] = [
+    "calls_per_minute",
+    "cost_per_day",
+    "cost_per_month",
+    "models",
+    "prices",
+    "tokens_per_day",
+    "tokens_per_month",
+];
 
 /// Fails if a route has refused the value that is to replace `secret`, or could not try the value.
 pub(crate) fn check_accepted(secret: &SecretName, tried: &SetSecretResponse) -> Result<(), Status> {
@@ -61,25 +72,66 @@ impl Api {
         secret: &SecretName,
         index: u64,
     ) -> Result<(), Status> {
-        let lacking = |state: &fleet_core::State| {
-            state.fleets().get(fleet)?.models.routes_with(secret).next()?;
-            let mut agents = state.fleet_agents(fleet);
+        let is_used = |state: &State| {
+            let fleet = state.fleets().get(fleet);
+            fleet.is_some_and(|it| it.models.routes_with(secret).next().is_some())
+        };
+        if !self.raft.read(is_used) {
+            return Ok(());
+        }
+        let late: Option<String> = self.late_node(fleet, None, index, ARRIVAL_TIMEOUT).await;
+        let Some(node) = late else { return Ok(()) };
+        let why: String = format!(
+            "secret {secret} has its new value, but node {node} does not answer, and may still use \
+             the previous one: repeat the call before you revoke that key"
+        );
+        Err(status(Code::Unavailable, "NODE_UNREACHABLE", why, &[("node", node.as_str())]))
+    }
+
+    /// Waits until the nodes use the routes and budgets among the changed `fields` of a fleet, or
+    /// of its `agent`, because the next call to a model could overspend.
+    pub(crate) async fn await_budgets(
+        &self,
+        fleet: &FleetName,
+        agent: Option<&AgentId>,
+        fields: &[String],
+    ) -> Result<(), Status> {
+        if !fields.iter().any(|it| MODEL_FIELDS.contains(&it.trim_start_matches("spec."))) {
+            return Ok(());
+        }
+        let index: u64 = *self.raft.applied_index().borrow();
+        let late: Option<String> = self.late_node(fleet, agent, index, RESULT_TIMEOUT).await;
+        let Some(node) = late else { return Ok(()) };
+        let why: String = format!(
+            "the change is stored, but node {node} may use the previous routes and budgets until \
+             it answers again"
+        );
+        Err(status(Code::Unavailable, "NODE_UNREACHABLE", why, &[("node", node.as_str())]))
+    }
+
+    /// Waits until the nodes of a fleet's agents, or of `only` one, have the routes of the entry
+    /// `index`. Returns a node that still lacks them after `limit`.
+    async fn late_node(
+        &self,
+        fleet: &FleetName,
+        only: Option<&AgentId>,
+        index: u64,
+        limit: Duration,
+    ) -> Option<String> {
+        let lacking = |state: &State| {
+            let mut agents =
+                state.fleet_agents(fleet).filter(|it| only.is_none_or(|id| it.id == *id));
             let node = agents.find_map(|it| self.meters.node_with_old_routes(state, it, index))?;
             Some(node.to_string())
         };
         let began: Instant = Instant::now();
-        while let Some(node) = self.raft.read(lacking) {
-            if began.elapsed() >= ARRIVAL_TIMEOUT {
-                let why: String = format!(
-                    "secret {secret} has its new value, but node {node} does not answer, and may \
-                     still use the previous one: repeat the call before you revoke that key"
-                );
-                let named = [("node", node.as_str())];
-                return Err(status(Code::Unavailable, "NODE_UNREACHABLE", why, &named));
+        loop {
+            let node: String = self.raft.read(lacking)?;
+            if began.elapsed() >= limit {
+                return Some(node);
             }
             sleep(ARRIVAL_PAUSE).await;
         }
-        Ok(())
     }
 
     /// Tries the routes that use a secret, and returns a response with only the results.

@@ -199,7 +199,7 @@ impl ChangeService for Api {
         let version = StatedVersion::parse(request.api_version)?;
         let new = request.agent.clone().unwrap_or_default();
         let id: AgentId = resource::parse_agent("agent.name", &new.name)?;
-        let _turn = self.change_turns.of(&id.fleet).lock().await;
+        let turn = self.change_turns.of(&id.fleet).lock().await;
         let found = self.store.read(|state| {
             let fleet = state.fleets().get(&id.fleet)?;
             let agent = state.agent(&id)?;
@@ -231,7 +231,11 @@ impl ChangeService for Api {
         let Updated { effects, number, unfinished, .. } =
             self.update(fleet, vec![agent], &request, options).await?;
         let effect = effects.into_iter().next();
-        let agent = Some(self.agent(id).await?);
+        let agent = Some(self.agent(id.clone()).await?);
+        drop(turn);
+        if let Some(effect) = effect.as_ref().filter(|_| !request.validate_only) {
+            self.await_budgets(&id.fleet, Some(&id), &effect.fields).await?;
+        }
         Ok(UpdateAgentResponse { agent, effect, change_number: number, unfinished, kept_fields })
     }
 
@@ -241,7 +245,7 @@ impl ChangeService for Api {
     ) -> Result<UpdateFleetResponse, Status> {
         let version = StatedVersion::parse(request.api_version)?;
         let name = fleet_name(request.fleet.as_ref())?;
-        let _turn = self.change_turns.of(&name).lock().await;
+        let turn = self.change_turns.of(&name).lock().await;
         let mask = request.update_mask.as_ref();
         let (fleet, kept_fields) = self.masked_fleet(request.fleet.clone(), mask, version).await?;
         let options = Options {
@@ -252,9 +256,13 @@ impl ChangeService for Api {
             trial_seconds: request.trial_seconds,
             ..Options::default()
         };
-        let Updated { effects, number, unfinished, .. } =
+        let Updated { effects, fleet_fields, number, unfinished, .. } =
             self.update(fleet, Vec::new(), &request, options).await?;
-        let fleet = Some(self.fleet(name).await?);
+        let fleet = Some(self.fleet(name.clone()).await?);
+        drop(turn);
+        if !request.validate_only {
+            self.await_budgets(&name, None, &fleet_fields).await?;
+        }
         Ok(UpdateFleetResponse { fleet, effects, change_number: number, unfinished, kept_fields })
     }
 
