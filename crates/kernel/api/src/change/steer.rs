@@ -134,9 +134,10 @@ impl Api {
             Ok::<_, Status>((undo, effects.into_iter().map(convert::effect).collect(), undone))
         });
         let (undo, effects, undone) = rehearsed.await??;
+        let undo = Operation::SteerChange(undo);
+        self.proposer.check_readable(&undo)?;
         let mut change = None;
         if !request.validate_only {
-            let undo = Operation::SteerChange(undo);
             let number = self.commit_change(&name, &request.request_id, request, undo).await?;
             change = self.find_change(&name, number).await?;
         }

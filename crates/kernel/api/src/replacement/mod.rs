@@ -86,14 +86,12 @@ impl Api {
             return Ok(());
         }
         let source = self.find_new_home(&agent, request.clone()).await?;
+        let begin =
+            Operation::ReplaceHome(ReplaceHome { agent, id: new_id(), source, starts: false });
         if request.validate_only {
-            return Ok(());
+            return self.proposer.check_readable(&begin);
         }
-        let begin = ReplaceHome { agent, id: new_id(), source, starts: false };
-        self.store
-            .change(&request.request_id, &request, Operation::ReplaceHome(begin))
-            .await
-            .map(drop)
+        self.store.change(&request.request_id, &request, begin).await.map(drop)
     }
 
     /// Carries out `HomeService.UploadHome`, and returns the number of files.

@@ -151,12 +151,15 @@ impl ScheduleService for Tasks {
             existed: old.is_some(),
             changed: is_done || !old.is_some_and(|old| self.has_same_terms(&old.terms, &terms)),
         };
-        if !request.validate_only && !is_done {
-            self.raft.read(|state| self.recipients(state, &terms.recipient))?;
-            let bytes = SMALL + terms.sealed.len();
-            let set = SetSchedule { name: key.1, terms, next, must_be_new: request.only_new };
+        let (recipient, bytes) = (terms.recipient.clone(), SMALL + terms.sealed.len());
+        let set = SetSchedule { name: key.1, terms, next, must_be_new: request.only_new };
+        let set = Operation::SetSchedule(set);
+        if request.validate_only {
+            self.proposer.check_readable(&set)?;
+        } else if !is_done {
+            self.raft.read(|state| self.recipients(state, &recipient))?;
             let key = idempotency(&request.request_id, &request)?;
-            self.proposer.commit(key, bytes, Box::new(|_| Ok(Operation::SetSchedule(set)))).await?;
+            self.proposer.commit(key, bytes, Box::new(|_| Ok(set))).await?;
         }
         Ok(response)
     }

@@ -299,13 +299,12 @@ impl Tasks {
         let has_tasks: bool = all.iter().any(|it| it.is_in_scope);
         self.raft.read(|state| filter.check(state, has_tasks))?;
         let selected: Vec<TaskId> = filter.select(&all);
+        let begin: Operation = Operation::RecordAccess(RecordAccess);
         if order.validate_only {
+            self.proposer.check_readable(&begin)?;
             return Ok(v1::TaskReport { task_count: count(selected.len()), ..Default::default() });
         }
-        let begun: Outcome = self
-            .store
-            .change(order.request_id, request, Operation::RecordAccess(RecordAccess))
-            .await?;
+        let begun: Outcome = self.store.change(order.request_id, request, begin).await?;
         let repeated: bool = matches!(begun, Outcome::Repeated(_));
         let mut report: v1::TaskReport = v1::TaskReport { repeated, ..Default::default() };
         for ids in selected.chunks(STEP_MAX) {
