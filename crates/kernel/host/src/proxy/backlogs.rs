@@ -120,7 +120,6 @@ fn server_of(uri: &Uri) -> String {
 }
 
 fn request_to(uri: Uri, body: Option<&Value>) -> Option<Request<Bytes>> {
-    let uri: String = origin_of(&uri)? + uri.path();
     let request = match body {
         Some(body) => Request::post(uri)
             .header(CONTENT_TYPE, "application/json")
