@@ -27,7 +27,7 @@ const ENCODED_BYTES_MIN: u64 = 64;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Content {
     pub(super) text_bytes: u64,
-    /// The digits and marks of punctuation among those bytes.
+    /// Tokens of the digits, the marks of punctuation and the letters of rarer scripts.
     pub(super) signs: u64,
     /// Number of pictures, recordings and files.
     pub(super) media: u64,
@@ -39,8 +39,8 @@ impl Content {
         self.text_bytes.div_ceil(TOKEN_BYTES) + self.media * MEDIA_TOKENS
     }
 
-    /// Returns an estimate that also suits tables and code. Many local models make a token of each
-    /// digit and each mark.
+    /// Returns an estimate that also suits tables, code and rarer scripts. Many local models make
+    /// a token of each digit and each mark.
     pub(super) fn dense_tokens(self) -> u64 {
         let words: u64 = self.text_bytes.saturating_sub(self.signs) / WORD_TOKEN_BYTES;
         self.tokens().max(self.signs + words + self.media * MEDIA_TOKENS)

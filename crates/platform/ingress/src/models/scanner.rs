@@ -59,17 +59,31 @@ pub(super) struct Text {
     pub(super) head: Vec<u8>,
     /// Length in UTF-8.
     pub(super) bytes: u64,
-    /// Number of digits and marks of punctuation.
+    /// Tokens of the characters that a model does not read as words.
     pub(super) signs: u64,
     /// Place in the input, with the quotes.
     pub(super) span: Range<usize>,
 }
 
+/// Returns the tokens of the character that begins with this byte of UTF-8; 0 for a part of a word.
+///
+/// Small models know words in Latin and Cyrillic letters, and spell rare scripts out in bytes.
+fn sign_tokens(first: u8) -> u64 {
+    match first {
+        // Greek, Hebrew, Arabic, Thai, and the scripts of India and East Asia.
+        0xCE..=0xCF | 0xD7..=0xDB | 0xE0 | 0xE2..=0xEF => 1,
+        // Armenian, Syriac and Thaana.
+        0xD4..=0xD6 | 0xDC..=0xDF => 2,
+        // Burmese, Georgian, Ethiopic, Khmer and emoji.
+        0xE1 | 0xF0.. => 3,
+        _ => u64::from(first.is_ascii_digit() || first.is_ascii_punctuation()),
+    }
+}
+
 impl Text {
     fn push(&mut self, bytes: &[u8]) {
         self.bytes += bytes.len() as u64;
-        let is_sign = |it: &&u8| it.is_ascii_digit() || it.is_ascii_punctuation();
-        self.signs += bytes.iter().filter(is_sign).count() as u64;
+        self.signs += bytes.iter().copied().map(sign_tokens).sum::<u64>();
         self.head.extend_from_slice(&bytes[..bytes.len().min(HEAD_BYTES - self.head.len())]);
     }
 }
