@@ -16,6 +16,7 @@ pub mod convert;
 pub mod csv;
 pub mod error;
 pub mod guests;
+pub mod home_reports;
 pub mod inspect;
 pub mod json;
 pub mod later_fields;

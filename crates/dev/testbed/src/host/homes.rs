@@ -10,6 +10,7 @@ use fleet_proto::{
     convert::host::{agent_key, parse_agent},
     host::{
         Assignment, HomeReaders, HomeReport, HomeSource, KeptCopy, MissingHome, SyncHomesRequest,
+        SyncHomesResponse,
     },
 };
 use fleet_runtime::clock;
@@ -267,8 +268,8 @@ impl ScriptedHost {
         }
     }
 
-    /// Reports all HOMEs and copies on this node, and the copies that are not complete yet.
-    pub(super) fn report_homes(&self) -> Vec<HomeReport> {
+    /// Reports the HOMEs and copies on this node, and the copies that are not complete yet.
+    pub(super) fn report_homes(&self, version: u64) -> SyncHomesResponse {
         let homes = self.world.homes();
         let mut reports = Vec::new();
         for (key, files) in homes.files.iter().filter(|(key, _)| key.0 == self.me.node) {
@@ -301,6 +302,10 @@ impl ScriptedHost {
                 });
             }
         }
-        reports
+        self.last_report.lock().expect("no holder panics").replace(
+            reports,
+            clock::raw_ms(),
+            version,
+        )
     }
 }

@@ -33,6 +33,7 @@ use fleet_host::{
     task_files::TaskFiles,
 };
 use fleet_proto::{
+    home_reports::LastReport,
     host::{
         AssignRequest, Assignment, Nodes, agent_host_service_server::AgentHostServiceServer,
         attempt_service_server::AttemptServiceServer, machine_service_server::MachineServiceServer,
@@ -109,6 +110,7 @@ pub(crate) struct ScriptedHost {
     observed: Arc<Observed>,
     /// The real table of the acknowledgements that wait for copies.
     demands: Arc<Demands>,
+    last_report: Arc<Mutex<LastReport>>,
     /// Cancelled when the machine shuts down.
     closing: CancellationToken,
     /// True from the first grant of an epoch on.
@@ -132,6 +134,7 @@ impl ScriptedHost {
             runtimes: Arc::new(Runtimes::load(&[], &BTreeMap::new()).expect("built-in runtimes")),
             quarantined: watch::Sender::default(),
             observed: Arc::default(),
+            last_report: Arc::default(),
             state: Arc::default(),
         }
     }

@@ -72,9 +72,8 @@ impl AgentHostService for ScriptedHost {
         Ok(SyncHomesResponse {
             purged: request.purges,
             missing,
-            homes: self.report_homes(),
             purged_fleets: request.fleet_purges,
-            ..Default::default()
+            ..self.report_homes(request.homes_version)
         })
     }
 

@@ -34,14 +34,31 @@ struct Known {
     /// Number that changes with `states`. A restarted daemon begins at a random number, so that the
     /// leader notices the difference.
     version: u64,
-    /// The states of each agent, in the order of their names.
-    states: BTreeMap<AgentId, Vec<Point>>,
+    /// The oldest version since which no name has left `states`.
+    base_min: u64,
+    /// The version of each agent's last change, and its states in the order of their names.
+    states: BTreeMap<AgentId, (u64, Vec<Point>)>,
+}
+
+impl Known {
+    fn set(&mut self, agent: &AgentId, points: Vec<Point>) {
+        if !points.is_empty() {
+            self.version += 1;
+            self.states.insert(agent.clone(), (self.version, points));
+        } else if self.states.remove(agent).is_some() {
+            self.version += 1;
+            self.base_min = self.version;
+        }
+    }
 }
 
 impl Default for KnownHistories {
     fn default() -> Self {
         let version = rand::random_range(1..u64::MAX / 2);
-        Self(Mutex::new(Known { version, states: BTreeMap::new() }), Marks::default())
+        Self(
+            Mutex::new(Known { version, base_min: version, states: BTreeMap::new() }),
+            Marks::default(),
+        )
     }
 }
 
@@ -49,15 +66,11 @@ impl KnownHistories {
     /// Reads the earlier states of an agent again, if their names have changed. This blocks.
     pub(super) fn reread(&self, agent: &AgentId, store: &HomeStore) {
         let mut known = self.0.lock().expect("no holder panics");
-        let before = known.states.get(agent).into_iter().flatten().map(|point| &point.name);
+        let before = known.states.get(agent).into_iter().flat_map(|it| &it.1).map(|it| &it.name);
         if self.1.contains(agent) || before.eq(&store.point_names()) {
             return;
         }
-        known.version += 1;
-        match store.made_points() {
-            points if points.is_empty() => known.states.remove(agent),
-            points => known.states.insert(agent.clone(), points),
-        };
+        known.set(agent, store.made_points());
     }
 
     /// Takes the states of an agent out of the reports, runs `delete`, and reads the states again.
@@ -68,10 +81,7 @@ impl KnownHistories {
         delete: impl FnOnce() -> T,
     ) -> T {
         let hidden: Mark<'_> = self.1.mark(agent);
-        {
-            let known: &mut Known = &mut self.0.lock().expect("no holder panics");
-            known.version += u64::from(known.states.remove(agent).is_some());
-        }
+        self.0.lock().expect("no holder panics").set(agent, Vec::new());
         let result: T = delete();
         drop(hidden);
         self.reread(agent, store);
@@ -84,22 +94,28 @@ impl KnownHistories {
         known
             .states
             .iter()
-            .flat_map(|(agent, points)| points.iter().map(move |point| (agent, point)))
+            .flat_map(|(agent, (_, points))| points.iter().map(move |point| (agent, point)))
             .filter(|(_, point)| point.name.starts_with("left-"))
             .map(|(agent, point)| (agent.clone(), point.clone()))
             .collect()
     }
 
-    /// Returns all earlier states, unless the leader knows them under the number `reported`.
-    pub(crate) fn report(&self, reported: u64) -> Option<Histories> {
+    /// Returns the earlier states, unless the leader knows them under the number `reported`. A
+    /// leader that `takes_changes` gets only the changed names, unless a name has gone.
+    pub(crate) fn report(&self, reported: u64, takes_changes: bool) -> Option<Histories> {
         let known = self.0.lock().expect("no holder panics");
-        let history = |(agent, points): (&AgentId, &Vec<Point>)| History {
+        let is_base: bool = takes_changes && (known.base_min..known.version).contains(&reported);
+        let base: u64 = if is_base { reported } else { 0 };
+        let changed = known.states.iter().filter(|(_, (version, _))| *version > base);
+        let agents = changed.map(|(agent, (_, points))| History {
             agent: Some(agent_key(agent)),
             points: points.clone(),
-        };
-        let agents = known.states.iter().map(history);
-        (known.version != reported)
-            .then(|| Histories { version: known.version, agents: agents.collect() })
+        });
+        (known.version != reported).then(|| Histories {
+            version: known.version,
+            agents: agents.collect(),
+            base,
+        })
     }
 }
 
@@ -205,4 +221,29 @@ impl Fetching {
 
 fn add(receiver: &mut PointReceiver, response: SyncResponse) -> Result<(), CopyError> {
     Ok(receiver.add(&response)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_has_only_new_states_unless_a_name_has_gone() {
+        let histories = KnownHistories::default();
+        let set = |name: &str, count: usize| {
+            let known: &mut Known = &mut histories.0.lock().unwrap();
+            known.set(&name.parse().unwrap(), vec![Point::default(); count]);
+            known.version
+        };
+        let report = |reported: u64, takes_changes: bool| {
+            histories.report(reported, takes_changes).map(|it| (it.base, it.agents.len()))
+        };
+        let (first, second) = (set("f/a", 1), set("f/b", 1));
+        assert_eq!([report(first, true), report(second, true)], [Some((first, 1)), None]);
+        for all in [report(first, false), report(0, true), report(second + 9, true)] {
+            assert_eq!(all, Some((0, 2)));
+        }
+        set("f/a", 0);
+        assert_eq!(report(second, true), Some((0, 1)));
+    }
 }

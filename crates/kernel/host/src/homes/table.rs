@@ -12,7 +12,8 @@ use fleet_client::Identity;
 use fleet_home::{CopyLabel, HomeLabel, HomeStore, Homes, Origin, StoreError};
 use fleet_proto::{
     convert::host::{agent_key, parse_agent},
-    host::{AgentKey, HomeReport, HomeSource},
+    home_reports::LastReport,
+    host::{AgentKey, HomeReport, HomeSource, SyncHomesResponse},
 };
 use fleet_types::{AgentId, Descent, NodeId, Owner, Standing, share};
 use tonic::{Status, transport::Channel};
@@ -21,7 +22,7 @@ use crate::homes::{
     abandoned::AbandonedHomes,
     backup_files::BackupFiles,
     checking::Checks,
-    demands::Demands,
+    demands::{Demands, millis},
     fleet_purging::FleetPurges,
     histories::KnownHistories,
     keeping::KeptCopies,
@@ -66,6 +67,9 @@ pub(crate) struct NodeHomes {
     pub(super) store: Homes,
     pub(crate) node: NodeId,
     known: Mutex<BTreeMap<AgentId, Known>>,
+    last_report: Mutex<LastReport>,
+    /// The origin of the times in `last_report`.
+    opened: Instant,
     peers: Arc<Peers>,
     pub(crate) demands: Arc<Demands>,
     pub(super) untold: UntoldFile,
@@ -190,6 +194,8 @@ impl NodeHomes {
             last_uses: Arc::new(LastUses::open(data_dir.join("last-uses"))),
             node,
             known: Mutex::default(),
+            last_report: Mutex::default(),
+            opened: Instant::now(),
             demands: Arc::new(Demands::new(peers.clone().asking(), untold_runs)),
             peers,
             kept: KeptCopies::default(),
@@ -375,9 +381,13 @@ impl NodeHomes {
         self.replacing.lock().expect("no holder panics").contains(agent)
     }
 
-    /// Lists the HOMEs and copies for the leader.
-    pub(crate) fn reports(&self) -> Vec<HomeReport> {
+    /// Lists the HOMEs and copies for a leader that has the report with this `version`.
+    pub(crate) fn reports(&self, version: u64) -> SyncHomesResponse {
         let known = self.known.lock().expect("no holder panics").clone();
+        // With whole milliseconds between two reports, all unchanged copies age by the same number.
+        // Rounding up makes no copy younger.
+        let now_ms: u64 = millis(self.opened.elapsed()) + 1;
+        let now: Instant = self.opened + Duration::from_millis(now_ms);
         let mut reports = Vec::new();
         for (agent, Known { home, origin, copy }) in &known {
             let key = Some(agent_key(agent));
@@ -408,7 +418,7 @@ impl NodeHomes {
                     acknowledged_epoch: label.acknowledged.0,
                     acknowledged_round: label.acknowledged.1,
                     r#final: label.is_final,
-                    age_ms: u64::try_from(synced.elapsed().as_millis()).unwrap_or(u64::MAX),
+                    age_ms: millis(now.saturating_duration_since(*synced)),
                     bytes: label.bytes,
                     entries: label.entries + self.kept.changes(agent),
                     problem: self.kept.problem(agent),
@@ -423,7 +433,7 @@ impl NodeHomes {
         reports.extend(
             self.kept.incomplete(|agent| known.get(agent).is_some_and(|it| it.copy.is_some())),
         );
-        reports
+        self.last_report.lock().expect("no holder panics").replace(reports, now_ms, version)
     }
 
     /// Returns a connection to the API of another node.

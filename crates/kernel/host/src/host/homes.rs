@@ -53,7 +53,7 @@ impl Host {
         fleet_runtime::spawn(self.homes().demands.clone().write_lists(identity, self.homes().node));
     }
 
-    /// Follows the leader's orders for copies, and reports all HOMEs and copies on this node.
+    /// Follows the leader's orders for copies, and reports the HOMEs and copies on this node.
     ///
     /// # Errors
     /// If the caller is not the current leader, or means another epoch of this node.
@@ -114,15 +114,16 @@ impl Host {
             homes.note_superseded(&request.superseded, &request.with_losses);
         }
         fleet_runtime::spawn(homes.clone().store_untold());
-        let histories = homes.histories.report(request.histories_version);
+        let histories =
+            homes.histories.report(request.histories_version, request.homes_version != 0);
         Ok(SyncHomesResponse {
             room: homes.exchange_room(request.room.unwrap_or_default()),
-            homes: homes.reports(),
             missing,
             purged,
             purged_fleets,
             histories,
             with_further_writes,
+            ..homes.reports(request.homes_version)
         })
     }
 

@@ -1292,6 +1292,10 @@ pub struct SyncHomesRequest {
     /// HOMEs on this node that the host should examine for writes that no other node got.
     #[prost(message, repeated, tag = "1300")]
     pub abandoned: ::prost::alloc::vec::Vec<AbandonedHome>,
+    /// `homes_version` of the last response that the caller has stored. With 0, the response has all
+    /// HOMEs and copies, and its `histories` have no `base`.
+    #[prost(uint64, tag = "1400")]
+    pub homes_version: u64,
 }
 impl ::prost::Name for SyncHomesRequest {
     const NAME: &'static str = "SyncHomesRequest";
@@ -1409,6 +1413,12 @@ pub struct SyncHomesResponse {
     /// Those `abandoned` HOMEs of the request that have such writes.
     #[prost(message, repeated, tag = "1300")]
     pub with_further_writes: ::prost::alloc::vec::Vec<AbandonedHome>,
+    /// Number of this report on HOMEs and copies; 0 if the host sends only complete reports.
+    #[prost(uint64, tag = "1400")]
+    pub homes_version: u64,
+    /// Present if `homes` has only the names that have changed, each with all its reports.
+    #[prost(message, optional, tag = "1401")]
+    pub changes: ::core::option::Option<HomeChanges>,
 }
 impl ::prost::Name for SyncHomesResponse {
     const NAME: &'static str = "SyncHomesResponse";
@@ -1418,6 +1428,29 @@ impl ::prost::Name for SyncHomesResponse {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/fleet.internal.host.v1.SyncHomesResponse".into()
+    }
+}
+/// The difference between a report on HOMEs and the previous one, apart from the changed names.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HomeChanges {
+    /// `homes_version` of the previous report.
+    #[prost(uint64, tag = "1")]
+    pub base: u64,
+    /// Time by which the unchanged complete copies have grown older, in milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub passed_ms: u64,
+    /// The names that have no files on the node any more.
+    #[prost(message, repeated, tag = "3")]
+    pub gone: ::prost::alloc::vec::Vec<AgentKey>,
+}
+impl ::prost::Name for HomeChanges {
+    const NAME: &'static str = "HomeChanges";
+    const PACKAGE: &'static str = "fleet.internal.host.v1";
+    fn full_name() -> ::prost::alloc::string::String {
+        "fleet.internal.host.v1.HomeChanges".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/fleet.internal.host.v1.HomeChanges".into()
     }
 }
 /// Earlier states of a HOME on another node.
@@ -1440,7 +1473,7 @@ impl ::prost::Name for EarlierStates {
         "/fleet.internal.host.v1.EarlierStates".into()
     }
 }
-/// All earlier states of HOMEs on a node.
+/// The earlier states of HOMEs on a node.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Histories {
     /// Number that changes whenever the states change. Never 0.
@@ -1449,6 +1482,9 @@ pub struct Histories {
     /// The states, by the names of their agents.
     #[prost(message, repeated, tag = "2")]
     pub agents: ::prost::alloc::vec::Vec<History>,
+    /// Earlier `version` to which `agents` adds the names that have changed; 0 if it has all names.
+    #[prost(uint64, tag = "3")]
+    pub base: u64,
 }
 impl ::prost::Name for Histories {
     const NAME: &'static str = "Histories";
@@ -2675,7 +2711,7 @@ pub mod agent_host_service_client {
                 );
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Tells the host which copies of HOMEs it should keep, and returns all HOMEs and copies that it
+        /// Tells the host which copies of HOMEs it should keep, and reports the HOMEs and copies that it
         /// has.
         pub async fn sync_homes(
             &mut self,
@@ -3050,7 +3086,7 @@ pub mod agent_host_service_server {
             tonic::Response<Self::WatchObservedStream>,
             tonic::Status,
         >;
-        /// Tells the host which copies of HOMEs it should keep, and returns all HOMEs and copies that it
+        /// Tells the host which copies of HOMEs it should keep, and reports the HOMEs and copies that it
         /// has.
         async fn sync_homes(
             &self,

@@ -6,7 +6,7 @@ use std::{
     process::Command,
     sync::{Arc, mpsc},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use fleet_client::Identity;
@@ -67,17 +67,29 @@ fn boot(disk: &TempDir, epoch: u64) -> Arc<NodeHomes> {
 #[tokio::test]
 async fn a_home_and_a_copy_report_their_stored_numbers() {
     for labels in [&HOME[..], &COPY] {
-        let report = boot(&disk_with(labels), 6).reports().remove(0);
+        let report = boot(&disk_with(labels), 6).reports(0).homes.remove(0);
         assert_eq!((report.generation, report.epoch, report.round), (1, 6, 2));
         assert_eq!((report.acknowledged_epoch, report.acknowledged_round), (4, 10));
     }
 }
 
 #[tokio::test]
+async fn a_copy_is_reported_again_only_after_a_change() {
+    let disk = disk_with(&COPY);
+    let homes = boot(&disk, 6);
+    let minute_ago = Instant::now() - Duration::from_secs(60);
+    homes.note_synced(&agent(), minute_ago);
+    let second = homes.reports(homes.reports(0).homes_version);
+    assert_eq!((second.homes.len(), second.changes.is_some()), (0, true));
+    homes.note_synced(&agent(), Instant::now());
+    assert_eq!(homes.reports(second.homes_version).homes.len(), 1);
+}
+
+#[tokio::test]
 async fn the_first_acknowledgement_of_an_epoch_outlasts_the_daemon() {
     let disk = disk_with(&HOME);
     boot(&disk, 7).note_acknowledgement(&(agent(), 1)).await;
-    let report = boot(&disk, 8).reports().remove(0);
+    let report = boot(&disk, 8).reports(0).homes.remove(0);
     assert_eq!((report.acknowledged_epoch, report.acknowledged_round), (7, 1));
 }
 
@@ -85,7 +97,7 @@ async fn the_first_acknowledgement_of_an_epoch_outlasts_the_daemon() {
 async fn a_number_that_waits_for_the_disk_holds_no_report_back() {
     let disk = disk_with(&HOME);
     let homes = boot(&disk, 6);
-    let round = |homes: &NodeHomes| homes.reports().remove(0).round;
+    let round = |homes: &NodeHomes| homes.reports(0).homes.remove(0).round;
     // A pipe in place of the label stands for a disk that answers only when the test says so.
     let label = disk.path().join("fleets/.homes/f/a/home.json");
     fs::remove_file(&label).unwrap();

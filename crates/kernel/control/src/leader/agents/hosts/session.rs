@@ -308,19 +308,21 @@ impl Session {
             purges,
             fleet_purges,
             histories_version: copies.histories_version(self.node),
+            homes_version: copies.homes_version(self.node),
         };
         let response: SyncHomesResponse = client.sync_homes(request).await?.into_inner();
         if let Some(histories) = response.histories {
             copies.report_histories(self.node, histories);
         }
         copies.report_room(self.node, response.room);
-        // A HOME that is behind refuses to update its copies.
-        let has_refusal = response.homes.iter().any(|it| it.round > 0 && !it.problem.is_empty());
-        let is_news: bool = copies.report(self.node, response.homes);
+        let changes = response.changes.as_ref();
+        let is_news: bool =
+            copies.report(self.node, response.homes, response.homes_version, changes);
         if is_news {
             self.leader.driver.wake(&[Topic::Homes]);
         }
-        self.report_newer_states(is_news || has_refusal, &response.with_further_writes).await;
+        let compares: bool = is_news || copies.has_refusal(self.node);
+        self.report_newer_states(compares, &response.with_further_writes).await;
         self.report_homes_lost(&response.missing).await;
         self.confirm_purged(&response.purged).await;
         if let Err(status) = self.confirm_fleets(&response.purged_fleets).await {

@@ -106,8 +106,9 @@ mod tests {
         let report = HomeReport { agent: Some(agent_key(&agent.id)), ..HomeReport::default() };
         let hangs = |entries: u64, held_ms: u64| {
             let copies: Copies = Copies::default();
-            copies.report(NODE, vec![HomeReport { held_ms, ..report.clone() }]);
-            copies.report(NodeId(2), vec![HomeReport { is_copy: true, entries, ..report.clone() }]);
+            copies.report(NODE, vec![HomeReport { held_ms, ..report.clone() }], 0, None);
+            let copy = HomeReport { is_copy: true, entries, ..report.clone() };
+            copies.report(NodeId(2), vec![copy], 0, None);
             copies.inner().hangs(&agent, NodeId(2), Duration::MAX)
         };
         assert!(hangs(10, 20_000));

@@ -104,14 +104,23 @@ impl Copies {
             let key = history.agent?;
             Some((parse_agent(&key.fleet, &key.agent).ok()?, history.points))
         });
-        let histories = NodeHistories { version: report.version, states: states.collect() };
-        let mut inner = self.inner();
-        let last = inner.histories.remove(&node).unwrap_or_default();
-        if last.states != histories.states {
-            inner.with_states.update(node, &last.states, &histories.states);
+        let new: BTreeMap<AgentId, Vec<Point>> = states.collect();
+        let Inner { histories, with_states, .. } = &mut *self.inner();
+        if report.base != 0 && histories.get(&node).is_none_or(|it| it.version != report.base) {
+            // The leader has lost the base during the call, and asks again with the next call.
+            return;
+        }
+        let known: &mut NodeHistories = histories.entry(node).or_default();
+        let old: BTreeMap<AgentId, Vec<Point>> = match report.base {
+            0 => std::mem::take(&mut known.states),
+            _ => new.keys().filter_map(|id| known.states.remove_entry(id)).collect(),
+        };
+        if old != new {
+            with_states.update(node, &old, &new);
             self.look_needed.notify_one();
         }
-        inner.histories.insert(node, histories);
+        known.version = report.version;
+        known.states.extend(new);
     }
 
     /// Returns the names that would lose earlier states with `node`; none if the node has not

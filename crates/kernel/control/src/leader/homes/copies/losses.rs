@@ -72,12 +72,12 @@ mod tests {
         let copies = Copies::default();
         let nodes = [NodeId(1), NodeId(2)];
         let awaited = || nodes.map(|node| copies.inner().is_awaited(node));
-        assert!(nodes.iter().all(|node| copies.report(*node, Vec::new())));
+        assert!(nodes.iter().all(|node| copies.report(*node, Vec::new(), 0, None)));
         copies.first_report().await;
         assert_eq!(awaited(), [false, false]);
 
         copies.refresh_after_loss(nodes.into()).await;
-        copies.report(nodes[0], Vec::new());
+        copies.report(nodes[0], Vec::new(), 0, None);
         assert_eq!(awaited(), [false, true]);
         assert!(copies.first_report().now_or_never().is_some(), "nothing wakes the placement");
 

@@ -7,7 +7,7 @@
 //! The log lists only the keepers that have every acknowledged write. A new leader asks the hosts
 //! for the rest, so that no log entry is needed while copies are updated.
 //!
-//! This file stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies,
+//! `reports.rs` stores the reports of the hosts. `keepers.rs` chooses the nodes that keep copies,
 //! `histories.rs` lets earlier states follow them, and `handover.rs` tells whether a node may go.
 //! `on_demand.rs` names the keepers to the nodes of their agents, and `succession.rs` replaces a
 //! keeper without a gap. `setbacks.rs` finds the keepers that lag,
@@ -29,6 +29,7 @@ mod numbers;
 mod on_demand;
 mod orders;
 mod readers;
+mod reports;
 mod room;
 mod setbacks;
 mod succession;
@@ -46,10 +47,7 @@ use fleet_core::{
 };
 use fleet_home::SourceError;
 use fleet_proto::{
-    convert::{
-        api::count,
-        host::{agent_key, parse_agent},
-    },
+    convert::{api::count, host::agent_key},
     host::{AgentKey, HomeReport, Keepers, KeptCopy},
 };
 use fleet_runtime::{Timers, clock};
@@ -66,6 +64,7 @@ use self::{
     keepers::{is_up, source},
     on_demand::Arrivals,
     orders::Orders,
+    reports::Reported,
     wishes::Wish,
 };
 pub use self::{
@@ -91,8 +90,8 @@ const WISH_MAX: Duration = Duration::from_secs(60);
 const REPORT_MAX: Duration = Duration::from_secs(2);
 /// Longest time to wait for new reports in [`Copies::refresh`].
 const REFRESH_MAX: Duration = Duration::from_millis(300);
-/// Shortest pause between two calls to a host for each name in its report, because each report has
-/// all names, and each step of each move asks for one. The limit leaves time for a refresh.
+/// Shortest pause between two calls to a host for each name on it, because each call has all
+/// orders, and each step of each move asks for one. The limit leaves time for a refresh.
 const CALL_PAUSE_PER_NAME: Duration = Duration::from_micros(50);
 const CALL_PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Age from which on a copy counts as a problem.
@@ -125,29 +124,6 @@ pub struct Lagging {
     pub slow: BTreeMap<AgentId, String>,
     /// Agents whose builds have failed on their keepers, with the reasons.
     pub unbuilt: BTreeMap<AgentId, String>,
-}
-
-/// The last report of a host.
-struct Reported {
-    at: Instant,
-    /// Set if another node has lost HOMEs since the report.
-    is_outdated: bool,
-    homes: BTreeMap<AgentId, Vec<HomeReport>>,
-    /// Beginning of the latest round that is known to have changed any copy on the host.
-    last_round: Option<Instant>,
-    /// The damaged HOMEs, with their generations.
-    damaged: Vec<(AgentId, u64)>,
-}
-
-impl Reported {
-    /// Returns the facts that stay the same from one round of a copy to the next.
-    fn outline(&self) -> impl Iterator<Item = (&AgentId, u32, u64, [bool; 4])> {
-        self.homes.iter().flat_map(|(id, reports)| {
-            let flags =
-                |it: &HomeReport| [it.is_copy, it.r#final, it.problem.is_empty(), it.is_damaged];
-            reports.iter().map(move |it| (id, it.uid, it.generation, flags(it)))
-        })
-    }
 }
 
 #[derive(Default)]
@@ -328,50 +304,6 @@ impl Copies {
         self.calls(node).notify_one();
     }
 
-    /// Stores the report of a host. Returns whether more than ages and sizes has changed.
-    pub(in crate::leader) fn report(&self, node: NodeId, reports: Vec<HomeReport>) -> bool {
-        let mut homes: BTreeMap<AgentId, Vec<HomeReport>> = BTreeMap::new();
-        for mut report in reports {
-            if report.is_copy && report.is_damaged {
-                // No rule allows a copy of this age, so only an operator can accept it.
-                report.age_ms = clock::cluster_now().0;
-                report.r#final = false;
-                report.problem = fleet_proto::problems::DAMAGED_COPY.into();
-            }
-            let key = report.agent.clone().unwrap_or_default();
-            if let Ok(agent) = parse_agent(&key.fleet, &key.agent) {
-                homes.entry(agent).or_default().push(report);
-            }
-        }
-        let damaged = homes
-            .iter()
-            .filter_map(|(id, all)| {
-                all.iter()
-                    .find(|it| it.is_damaged && !it.is_copy)
-                    .map(|it| (id.clone(), it.generation))
-            })
-            .collect();
-        let mut inner = self.inner();
-        let last = inner.hosts.remove(&node);
-        let last_round = last.as_ref().and_then(|last| last.last_round_in(&homes));
-        let at = Instant::now();
-        let reported = Reported { at, damaged, is_outdated: false, homes, last_round };
-        let is_news = last.as_ref().is_none_or(|last| last.outline().ne(reported.outline()));
-        let none = BTreeMap::new();
-        inner.with_files.update(node, last.as_ref().map_or(&none, |it| &it.homes), &reported.homes);
-        inner.hosts.insert(node, reported);
-        inner.note_rounds(node);
-        if inner.shows_lag(node) {
-            self.look_needed.notify_one();
-        }
-        drop(inner);
-        self.reports.send_modify(|count| *count += 1);
-        if last.is_none_or(|it| it.is_outdated) {
-            self.first.notify_one();
-        }
-        is_news
-    }
-
     /// Returns whether a node has reported no files, and is to keep no copy.
     pub(in crate::leader) fn has_nothing_on(&self, node: NodeId) -> bool {
         let inner = self.inner();
@@ -478,9 +410,8 @@ impl Copies {
             };
             agent.writes().loss.is_none() && !is_listed(agent, node) && has(false) && has(true)
         };
-        let homes = inner.hosts.get(&node).into_iter().flat_map(|host| &host.homes);
-
-        let on_three_nodes = homes.map(|(id, _)| id).filter(|id| inner.with_files.of(id).len() > 2);
+        let names = inner.hosts.get(&node).into_iter().flat_map(|host| &host.scattered);
+        let on_three_nodes = names.filter(|id| inner.with_files.of(id).len() > 2);
         on_three_nodes.filter(is_superseded).map(agent_key).collect()
     }
 

@@ -26,7 +26,7 @@ impl Inner {
     }
 
     /// Returns whether any state of a name lies in any gap. Only then can its HOME be behind.
-    fn has_state_in_gap(&self, id: &AgentId) -> bool {
+    pub(super) fn has_state_in_gap(&self, id: &AgentId) -> bool {
         let reports: Vec<&HomeReport> = self.reports_on(id).map(|(_, report, _)| report).collect();
         let number = |it: &&HomeReport| StateNumber {
             generation: it.generation,
@@ -96,7 +96,7 @@ impl Copies {
             let setback = find_setback(agent, &inner.known_states(state, &agent.id, now), &gaps)?;
             Some(((own.id, own.epoch), setback))
         };
-        let names = inner.hosts.get(&node).into_iter().flat_map(|host| host.homes.keys());
+        let names = inner.hosts.get(&node).into_iter().flat_map(|host| &host.in_gap);
         let suspects = names.filter(|id| inner.has_state_in_gap(id));
         suspects.filter_map(|id| find(state.agent(id)?)).collect()
     }
@@ -108,9 +108,10 @@ impl Copies {
         node: NodeId,
     ) -> Vec<AbandonedHome> {
         let inner = self.inner();
-        let abandoned = |(id, reports): (&AgentId, &Vec<HomeReport>)| {
-            let home: &HomeReport = reports.iter().find(|it| !it.is_copy)?;
-            // Most HOMEs are the only ones of their agents, which spares the look at the state.
+        let Some(host) = inner.hosts.get(&node) else { return Vec::new() };
+        let abandoned = |id: &AgentId| {
+            let home: &HomeReport = host.homes.get(id)?.iter().find(|it| !it.is_copy)?;
+            // The agent must have a HOME on another node, too.
             inner.reports_on(id).find(|(other, report, _)| *other != node && !report.is_copy)?;
             let is_elsewhere =
                 |it: &&Agent| it.placement.as_ref().is_some_and(|it| it.node != node);
@@ -123,7 +124,7 @@ impl Copies {
             let runtime: String = agent.spec.runtime.to_string();
             Some(AbandonedHome { agent: Some(agent_key(id)), generation: home.generation, runtime })
         };
-        inner.hosts.get(&node).into_iter().flat_map(|it| &it.homes).filter_map(abandoned).collect()
+        host.scattered.iter().filter_map(abandoned).collect()
     }
 
     /// Returns the records for those of the abandoned HOMEs in which `node` has found further writes.
