@@ -99,10 +99,14 @@ impl NodeHomes {
             return;
         }
         let ahead = &mut self.results().ahead;
-        ahead.retain(|_, check| check.as_ref().is_none_or(|(at, _)| at.elapsed() < AHEAD_KEPT));
-        if ahead.contains_key(&agent) {
+        let is_recent = |check: &Option<(Instant, Digests)>| {
+            check.as_ref().is_none_or(|(at, _)| at.elapsed() < AHEAD_KEPT)
+        };
+        // Each call of the leader names all moves again, so this case must not visit all checks.
+        if ahead.get(&agent).is_some_and(is_recent) {
             return;
         }
+        ahead.retain(|_, check| is_recent(check));
         ahead.insert(agent.clone(), None);
         let (homes, party) = (self.clone(), (agent.fleet.clone(), self.node));
         let check = move || {
