@@ -2,6 +2,7 @@
 //!
 //! Read `session.rs` first, which describes the steps of a session.
 //!
+//! - `backlog.rs` joins the reports that wait for a busy session.
 //! - `builds.rs` names the builds of agents, and sends a host its orders for builds.
 //! - `changes.rs` wakes a session when a record changes that concerns its host.
 //! - `conditions.rs` collects the facts for the condition of an agent.
@@ -11,6 +12,7 @@
 //! - `observations.rs` holds the reports of all hosts in memory.
 //! - `reports.rs` records in the state those reports that the state needs.
 
+mod backlog;
 mod builds;
 mod changes;
 mod conditions;

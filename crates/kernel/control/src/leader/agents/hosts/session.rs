@@ -37,6 +37,7 @@ use fleet_proto::{
 };
 use fleet_runtime::Backoff;
 use fleet_types::{AgentId, Epoch, NodeId, SecretName, limits};
+use futures::StreamExt;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, Interval, sleep_until},
@@ -44,6 +45,7 @@ use tokio::{
 use tonic::{Status, transport::Channel};
 
 use super::{
+    backlog::joined,
     builds,
     changes::{ChangeQueue, members},
     files::{SentFiles, add_environment},
@@ -171,7 +173,7 @@ impl Session {
         // Learn of lost HOMEs before any stop is confirmed. Otherwise an agent that is leaving
         // would fetch its HOME from a node that no longer has the HOME.
         self.sync_homes(&mut client).await?;
-        let mut reports = client.watch_observed(self.watch_request()).await?.into_inner();
+        let mut reports = joined(client.watch_observed(self.watch_request()).await?.into_inner());
         let mut check = Instant::now();
         let mut homes_due = tokio::time::interval(HOMES_PAUSE);
         let homes_called = self.leader.copies.calls(self.node);
@@ -196,8 +198,8 @@ impl Session {
                     let nodes = Some(self.leader.raft.read(|state| self.nodes(state)));
                     client.assign(AssignRequest { nodes, ..self.request() }).await?;
                 }
-                report = reports.message() => {
-                    let Some(mut report) = report? else { return Ok(()) };
+                report = reports.next() => {
+                    let Some(mut report) = report.transpose()? else { return Ok(()) };
                     // A command that sees the end of a stop must find the event of its kill.
                     self.report_ends(&report.observations, true).await;
                     self.store(&report.observations, &sent, &mut heard);
