@@ -141,7 +141,9 @@ fn an_agent_goes_on_draining_when_its_daemon_restarts() {
     let mut cluster = Cluster::formed(1, CALM);
     cluster.ok(&["fleet", "create", "f"]);
     let drained = cluster.shared().join("drained");
-    let wait = "for n in 1 2 3 4 5 6 7 8 9 10; do sleep 1; done";
+    // The agent drains until both restarts are over, and then gives the last daemon time to err.
+    let go = cluster.shared().join("go");
+    let wait = format!("until test -e {go:?}; do sleep 0.1; done; sleep 5");
     let drain = format!("{wait}; echo yes > {}", drained.display());
     create_draining(&cluster, &drain);
     cluster.ok(&["agent", "stop", "f/a", "--no-wait"]);
@@ -156,6 +158,7 @@ fn an_agent_goes_on_draining_when_its_daemon_restarts() {
         cluster.end(1, "KILL");
         cluster.start(1);
     }
+    fs::write(go, "").unwrap();
     until(20, "it has drained", || drained.exists().then_some(()));
 }
 
