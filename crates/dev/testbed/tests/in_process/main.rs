@@ -9,6 +9,7 @@ mod balance;
 mod bills;
 mod bots;
 mod bounds;
+mod budget_changes;
 mod bursts;
 mod callers;
 mod chat_clients;

@@ -1,9 +1,9 @@
 //! The listener for models adds the provider's key, counts tokens, and keeps budgets.
 
 use fleet_proto::v1::{
-    Fleet, ListUsageRequest, ModelRoute, SetSecretRequest, UpdateAgentRequest, UpdateFleetRequest,
-    agent_condition::Reason, change_service_client::ChangeServiceClient, model_route::Api,
-    secret_service_client::SecretServiceClient, usage_service_client::UsageServiceClient,
+    Fleet, ListUsageRequest, ModelRoute, SetSecretRequest, agent_condition::Reason,
+    model_route::Api, secret_service_client::SecretServiceClient,
+    usage_service_client::UsageServiceClient,
 };
 use fleet_testbed::{http::Server, run, within};
 use hyper::Response;
@@ -124,40 +124,5 @@ fn the_first_call_after_a_new_key_waits_until_the_node_has_it() {
         let secret = SetSecretRequest { name, value: KEY.into(), ..Default::default() };
         SecretServiceClient::new(bed.admin()).set_secret(secret).await.unwrap();
         agent.post(PATH, &question).await.json(200);
-    });
-}
-
-#[test]
-fn the_first_call_after_a_new_budget_obeys_it() {
-    run(async |bed| {
-        let body = json!({"usage": {"prompt_tokens": 4_000, "completion_tokens": 20}});
-        let provider = Server::start(move |_| {
-            let head = Response::builder().header("content-type", "application/json");
-            head.body(body.to_string()).unwrap()
-        })
-        .await;
-        let url: String = format!("http://{}/v1", provider.address);
-        let route = ModelRoute { api: Api::Openai.into(), url, ..Default::default() };
-        let models = [("main".into(), route)].into();
-        bed.create_fleet_with("f", Fleet { models, ..Fleet::default() }).await;
-        let node = bed.node(bed.create_agent("f/a").await);
-        let caller = node.for_agents().with_bearer(&node.key_of("f/a"));
-        let question = json!({"model": "m", "messages": []});
-        caller.post(PATH, &question).await.json(200);
-
-        let mut changes = ChangeServiceClient::new(bed.admin());
-        for (tokens_per_day, status) in [(1_000, 402), (1_000_000, 200)] {
-            let fleet = Fleet { name: "fleets/f".into(), tokens_per_day, ..Fleet::default() };
-            let mut update = UpdateFleetRequest { fleet: Some(fleet), ..Default::default() };
-            update.update_mask.get_or_insert_default().paths.push("tokens_per_day".into());
-            Box::pin(changes.update_fleet(update)).await.unwrap();
-            caller.post(PATH, &question).await.json(status);
-        }
-        let mut agent = bed.get_agent("f/a").await;
-        agent.spec.get_or_insert_default().tokens_per_day = 1_000;
-        let mut update = UpdateAgentRequest { agent: Some(agent), ..Default::default() };
-        update.update_mask.get_or_insert_default().paths.push("spec.tokens_per_day".into());
-        Box::pin(changes.update_agent(update)).await.unwrap();
-        caller.post(PATH, &question).await.json(402);
     });
 }
