@@ -12,7 +12,7 @@ use fleet_proto::{
     error::status,
     v1::{ModelTrial, SetSecretResponse, model_trial::State as Verdict},
 };
-use fleet_types::{AgentId, FleetName, SecretName};
+use fleet_types::{AgentName, FleetName, SecretName};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
 
@@ -25,16 +25,6 @@ const RESULT_TIMEOUT: Duration = Duration::from_secs(3);
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(25);
 /// Pause between two looks in that wait.
 const ARRIVAL_PAUSE: Duration = Duration::from_millis(100);
-/// The fields of fleets and agents that a node gets with its routes.
-const MODEL_FIELDS: [&str; 7] = [
-    "calls_per_minute",
-    "cost_per_day",
-    "cost_per_month",
-    "models",
-    "prices",
-    "tokens_per_day",
-    "tokens_per_month",
-];
 
 /// Fails if a route has refused the value that is to replace `secret`, or could not try the value.
 pub(crate) fn check_accepted(secret: &SecretName, tried: &SetSecretResponse) -> Result<(), Status> {
@@ -79,7 +69,7 @@ impl Api {
         if !self.raft.read(is_used) {
             return Ok(());
         }
-        let late: Option<String> = self.late_node(fleet, None, index, ARRIVAL_TIMEOUT).await;
+        let late: Option<String> = self.late_node(fleet, &[], index, ARRIVAL_TIMEOUT).await;
         let Some(node) = late else { return Ok(()) };
         let why: String = format!(
             "secret {secret} has its new value, but node {node} does not answer, and may still use \
@@ -88,19 +78,18 @@ impl Api {
         Err(status(Code::Unavailable, "NODE_UNREACHABLE", why, &[("node", node.as_str())]))
     }
 
-    /// Waits until the nodes use the routes and budgets among the changed `fields` of a fleet, or
-    /// of its `agent`, because the next call to a model could overspend.
-    pub(crate) async fn await_budgets(
-        &self,
-        fleet: &FleetName,
-        agent: Option<&AgentId>,
-        fields: &[String],
-    ) -> Result<(), Status> {
-        if !fields.iter().any(|it| MODEL_FIELDS.contains(&it.trim_start_matches("spec."))) {
-            return Ok(());
-        }
+    /// Waits until the nodes use the routes and budgets of a fleet's change `number`, because the
+    /// next call to a model could overspend. Number 0 stands for no change.
+    ///
+    /// The stored change says what to wait for, so that a repeated request waits, too.
+    pub(crate) async fn await_budgets(&self, fleet: &FleetName, number: u64) -> Result<(), Status> {
+        let budgeted = |state: &State| {
+            let rollouts = state.rollouts(state.fleets().get(fleet)?);
+            Some(rollouts.get(number)?.budgeted_agents()?.to_vec())
+        };
+        let Some(only) = self.raft.read(budgeted) else { return Ok(()) };
         let index: u64 = *self.raft.applied_index().borrow();
-        let late: Option<String> = self.late_node(fleet, agent, index, RESULT_TIMEOUT).await;
+        let late: Option<String> = self.late_node(fleet, &only, index, RESULT_TIMEOUT).await;
         let Some(node) = late else { return Ok(()) };
         let why: String = format!(
             "the change is stored, but node {node} may use the previous routes and budgets until \
@@ -109,18 +98,19 @@ impl Api {
         Err(status(Code::Unavailable, "NODE_UNREACHABLE", why, &[("node", node.as_str())]))
     }
 
-    /// Waits until the nodes of a fleet's agents, or of `only` one, have the routes of the entry
-    /// `index`. Returns a node that still lacks them after `limit`.
+    /// Waits until the nodes of a fleet's agents have the routes of the entry `index`. Unless it is
+    /// empty, `only` limits the agents. Returns a node that still lacks the routes after `limit`.
     async fn late_node(
         &self,
         fleet: &FleetName,
-        only: Option<&AgentId>,
+        only: &[AgentName],
         index: u64,
         limit: Duration,
     ) -> Option<String> {
         let lacking = |state: &State| {
-            let mut agents =
-                state.fleet_agents(fleet).filter(|it| only.is_none_or(|id| it.id == *id));
+            let mut agents = state
+                .fleet_agents(fleet)
+                .filter(|it| only.is_empty() || only.contains(&it.id.agent));
             let node = agents.find_map(|it| self.meters.node_with_old_routes(state, it, index))?;
             Some(node.to_string())
         };

@@ -233,9 +233,7 @@ impl ChangeService for Api {
         let effect = effects.into_iter().next();
         let agent = Some(self.agent(id.clone()).await?);
         drop(turn);
-        if let Some(effect) = effect.as_ref().filter(|_| !request.validate_only) {
-            self.await_budgets(&id.fleet, Some(&id), &effect.fields).await?;
-        }
+        self.await_budgets(&id.fleet, number).await?;
         Ok(UpdateAgentResponse { agent, effect, change_number: number, unfinished, kept_fields })
     }
 
@@ -256,13 +254,11 @@ impl ChangeService for Api {
             trial_seconds: request.trial_seconds,
             ..Options::default()
         };
-        let Updated { effects, fleet_fields, number, unfinished, .. } =
+        let Updated { effects, number, unfinished, .. } =
             self.update(fleet, Vec::new(), &request, options).await?;
         let fleet = Some(self.fleet(name.clone()).await?);
         drop(turn);
-        if !request.validate_only {
-            self.await_budgets(&name, None, &fleet_fields).await?;
-        }
+        self.await_budgets(&name, number).await?;
         Ok(UpdateFleetResponse { fleet, effects, change_number: number, unfinished, kept_fields })
     }
 
@@ -271,7 +267,8 @@ impl ChangeService for Api {
         request: UpdateFleetAndAgentsRequest,
     ) -> Result<UpdateFleetAndAgentsResponse, Status> {
         let version = StatedVersion::parse(request.api_version)?;
-        let _turn = self.change_turns.of(&fleet_name(request.fleet.as_ref())?).lock().await;
+        let name = fleet_name(request.fleet.as_ref())?;
+        let turn = self.change_turns.of(&name).lock().await;
         let mask = request.fleet_mask.as_ref();
         let (fleet, mut kept_fields) =
             self.masked_fleet(request.fleet.clone(), mask, version).await?;
@@ -287,6 +284,8 @@ impl ChangeService for Api {
         };
         let Updated { effects, fleet_fields, number: change_number, unfinished, warnings, peak } =
             self.update(fleet, agents, &request, options).await?;
+        drop(turn);
+        self.await_budgets(&name, change_number).await?;
         let response = UpdateFleetAndAgentsResponse {
             peak,
             effects,
@@ -356,7 +355,11 @@ impl ChangeService for Api {
 
     async fn undo_change(&self, request: UndoChangeRequest) -> Result<UndoChangeResponse, Status> {
         let name = resource::parse_fleet("fleet", &request.fleet)?;
-        let _turn = self.change_turns.of(&name).lock().await;
-        self.undo(&request).await
+        let turn = self.change_turns.of(&name).lock().await;
+        let response: UndoChangeResponse = self.undo(&request).await?;
+        drop(turn);
+        let number: u64 = response.change.as_ref().map_or(0, |change| change.number);
+        self.await_budgets(&name, number).await?;
+        Ok(response)
     }
 }

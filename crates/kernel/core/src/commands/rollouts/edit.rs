@@ -37,11 +37,6 @@ use crate::{
     state::{Moment, fleet_draft::FleetDraft},
 };
 
-/// Most parts that the history names for one change.
-const PARTS_NAMED_MAX: usize = 12;
-/// Most agents that the history names for one change.
-const AGENTS_NAMED_MAX: usize = 3;
-
 /// New definitions for a fleet and some of its agents.
 #[derive(Default)]
 pub(crate) struct Edit {
@@ -318,8 +313,8 @@ impl FleetDraft<'_> {
                 && parts.iter().all(|part| is_secret_value(part)),
             undoes: edit.undoes,
             form_of: edit.form_of.clone(),
-            parts: parts.into_iter().take(PARTS_NAMED_MAX).cloned().collect(),
-            agents: reach.of_agents.keys().take(AGENTS_NAMED_MAX).cloned().collect(),
+            parts: parts.into_iter().take(Rollout::PARTS_NAMED_MAX).cloned().collect(),
+            agents: reach.of_agents.keys().take(Rollout::AGENTS_NAMED_MAX).cloned().collect(),
             agent_count: u32::try_from(concerned.count()).unwrap_or(u32::MAX),
         }
     }

@@ -11,7 +11,18 @@ use alloc::{
 
 use fleet_types::{AgentName, Revision, Timestamp};
 
-use crate::model::{AgentSpec, ChangeState, FleetDefinition, RESTART_PART, Settings};
+use crate::model::{AgentSpec, ChangeState, FleetDefinition, RESTART_PART, Settings, field_of};
+
+/// The fields of fleets and agents that a node gets with its routes.
+const MODEL_FIELDS: [&str; 7] = [
+    "calls_per_minute",
+    "cost_per_day",
+    "cost_per_month",
+    "models",
+    "prices",
+    "tokens_per_day",
+    "tokens_per_month",
+];
 
 /// One change: the way of one edit to the agents.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +60,27 @@ pub struct Rollout {
 }
 
 impl Rollout {
+    /// Most parts that the history names for one change.
+    pub(crate) const PARTS_NAMED_MAX: usize = 12;
+    /// Most agents that the history names for one change.
+    pub(crate) const AGENTS_NAMED_MAX: usize = 3;
+
+    /// Returns the agents whose routes, prices or budgets the change may have written. An empty
+    /// list stands for the whole fleet, and none for no agent.
+    pub fn budgeted_agents(&self) -> Option<&[AgentName]> {
+        // A full list may leave out a budget, or an agent.
+        let is_full: bool = self.parts.len() >= Self::PARTS_NAMED_MAX;
+        let is_for_models = |part: &str| {
+            field_of(part).split_once('.').is_some_and(|(_, field)| MODEL_FIELDS.contains(&field))
+        };
+        // The parts are sorted, so those of the fleet come first.
+        let first: &String = self.parts.iter().find(|part| is_full || is_for_models(part))?;
+        if first.starts_with("fleet.") || self.agents.len() >= Self::AGENTS_NAMED_MAX {
+            return Some(&[]);
+        }
+        Some(&self.agents)
+    }
+
     /// Returns whether the change waits for no idle moment, because it may end an outage or a leak.
     pub fn is_urgent(&self) -> bool {
         self.is_secret || self.undoes > 0
