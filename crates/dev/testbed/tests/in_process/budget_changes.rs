@@ -18,7 +18,7 @@ use fleet_testbed::{
 };
 use hyper::Response;
 use serde_json::json;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// A budget that one call spends.
@@ -127,6 +127,21 @@ fn the_first_call_after_an_undo_or_its_repeat_obeys_the_previous_budget() {
         let mut again = changes.clone();
         let calls = [&mut changes, &mut again].map(|it| Box::pin(it.undo_change(request.clone())));
         futures::future::select_all(calls).await.0.unwrap();
+        assert_call(&caller, 402).await;
+    });
+}
+
+#[test]
+fn updates_in_a_row_do_not_wait_a_second_each() {
+    run(async |bed| {
+        let caller: Client = spend(bed).await;
+        let mut changes = ChangeServiceClient::new(bed.admin());
+        let began: Instant = Instant::now();
+        for step in 0..10 {
+            let update = joint_update(SMALL + step, Vec::new());
+            Box::pin(changes.update_fleet_and_agents(update)).await.unwrap();
+        }
+        assert!(began.elapsed() < SECOND * 5, "{:?}", began.elapsed());
         assert_call(&caller, 402).await;
     });
 }
