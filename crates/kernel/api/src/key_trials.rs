@@ -89,6 +89,7 @@ impl Api {
         };
         let Some(only) = self.raft.read(budgeted) else { return Ok(()) };
         let index: u64 = *self.raft.applied_index().borrow();
+        self.meters.budgets_awaited.notify_waiters();
         let late: Option<String> = self.late_node(fleet, &only, index, RESULT_TIMEOUT).await;
         let Some(node) = late else { return Ok(()) };
         let why: String = format!(

@@ -23,7 +23,7 @@ use fleet_proto::{
 use fleet_raft::Node;
 use fleet_runtime::clock;
 use fleet_types::{AgentId, Day, FleetName, NodeId, NodeName};
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 use tonic::Status;
 
 use crate::{
@@ -58,6 +58,8 @@ pub struct Meters {
     reserved: Mutex<BTreeMap<NodeId, Reservations>>,
     /// The index of the log up to which each node has its routes, keys and budgets.
     route_indexes: Mutex<BTreeMap<NodeId, u64>>,
+    /// Ends the pause of each exchange with a host, because a caller waits for new budgets.
+    pub budgets_awaited: Notify,
     /// Reasons why the entries of nodes with routes do not work.
     problems: Mutex<BTreeMap<NodeId, String>>,
     /// Reasons why routes fail on each node, by `fleet/route`.

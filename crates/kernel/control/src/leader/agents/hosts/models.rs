@@ -30,6 +30,8 @@ use crate::leader::{
 /// Pause between two exchanges with a host. A fleet can exceed its budget by the calls that begin
 /// on other nodes within two such pauses.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Shortest pause, so that callers who wait for budgets cannot keep the exchanges busy.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
 
 /// Returns limits with the usage that the host has not counted today.
 ///
@@ -236,10 +238,14 @@ pub(super) async fn run(
     };
     let node = exchange.node();
     loop {
+        // The future exists before the step, so that it misses no caller.
+        let awaited = leader.meters.budgets_awaited.notified();
         if let Err(status) = exchange.step().await {
             tracing::debug!(node.id = node.0, %status, "a host did not get its model routes");
         }
-        tokio::time::sleep(PAUSE).await;
+        if tokio::time::timeout(PAUSE, awaited).await.is_ok() {
+            tokio::time::sleep(PAUSE_MIN).await;
+        }
         let has_work = exchange.counts
             || exchange.sent.is_none()
             || leader.raft.read(|state| state.placed_on(node).len() > 0);
