@@ -298,6 +298,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_ignored_skill_has_a_way_out_without_a_manifest() {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::write(top.path().join(".gitignore"), "built/").unwrap();
+        let read = |name: &str| {
+            let folder = top.path().join(name);
+            std::fs::create_dir(&folder).unwrap();
+            std::fs::write(folder.join("SKILL.md"), "Bake cakes.").unwrap();
+            read_skills(&[("cakes".into(), folder.display().to_string())])
+        };
+        let refusal: String = read("built").unwrap_err().to_string();
+        assert!(refusal.contains("name a copy that Git does not ignore"), "{refusal}");
+        assert_eq!(read("copy").unwrap().unwrap().files[0].path, "cakes/SKILL.md");
+    }
+
+    #[test]
     fn a_channel_keeps_the_keys_that_an_update_leaves_out() {
         let mut bot = Bot::default();
         write_channel("telegram,token=bot,me=1,invited=2", &mut bot).unwrap();
