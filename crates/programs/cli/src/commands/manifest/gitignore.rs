@@ -82,8 +82,8 @@ pub(super) fn refuse_ignored_source(directory: &Path, from: &str) -> Result<()> 
     let top = source.ancestors().find(|it| *it == directory).or(source.parent()).unwrap_or(&source);
     ensure!(
         kept_from(top, &source)?.contains(&source),
-        "Git ignores {from:?}, and such files often hold keys: store keys as secrets, or write \
-         `gitignored: store` beside `from` in a manifest"
+        "Git ignores {from:?}, and such files often hold keys: store keys as secrets, name a copy \
+         that Git does not ignore, or write `gitignored: store` beside `from` in a manifest"
     );
     Ok(())
 }
