@@ -333,3 +333,6 @@ impl NodeHomes {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

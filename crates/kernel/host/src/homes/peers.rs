@@ -61,3 +61,6 @@ impl Peers {
         })
     }
 }
+
+#[cfg(test)]
+pub(super) mod tests;
