@@ -10,7 +10,7 @@ use std::{
 
 use fleet_home::{HomeLabel, Homes, StoreError};
 use fleet_proto::{
-    convert::{api::HOMES, host::parse_agent},
+    convert::api::HOMES,
     error::target_failed,
     host::{DownloadHomeRequest, DownloadHomeResponse, Point},
 };
@@ -22,7 +22,7 @@ pub use super::fetching::{SavedHome, download_each};
 use super::fetching::{clear, fetch, finish};
 use crate::{
     homes::{backup_files::download, restored::mark_restored},
-    host::{Host, points::begin_transfer},
+    host::Host,
 };
 
 /// Downloads one HOME below `to`, and returns its directory.
@@ -46,12 +46,9 @@ fn not_stored(error: StoreError) -> ResticError {
 /// Replaces the HOME of an agent that does not run on this node.
 pub(crate) async fn download_home(
     host: Host,
+    agent: AgentId,
     request: DownloadHomeRequest,
 ) -> Result<DownloadHomeResponse, Status> {
-    let key = request.agent.clone().unwrap_or_default();
-    let agent = parse_agent(&key.fleet, &key.agent);
-    let agent = agent.map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let _transfer = begin_transfer(&agent)?;
     let replacing = host.begin_replacing(&agent).await?;
     let label = HomeLabel { uid: request.uid, generation: request.generation };
     let replace = move |cancelled| {

@@ -36,7 +36,8 @@ use fleet_proto::{
 use fleet_restic::{
     Restic, ResticError, fresh_directory, in_background, remove_directory, work_directory,
 };
-use fleet_types::AgentId;
+use fleet_runtime::shares::Part;
+use fleet_types::{AgentId, FleetName};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -48,7 +49,10 @@ use self::{
 };
 use crate::{
     homes::backup_files::{Indexes, mirrors, stage},
-    host::Host,
+    host::{
+        Host,
+        points::{agent_of, begin_transfer},
+    },
 };
 
 /// Opens the repository, as each backup will, and tries what this node needs as the leader.
@@ -69,14 +73,21 @@ pub(crate) async fn check(
     in_background(check).await.map_err(target_failed)
 }
 
+/// Returns the agent of a restore, which counts as a transfer because it keeps a thread.
+fn admit(request: &DownloadHomeRequest) -> Result<(AgentId, Part<FleetName>), Status> {
+    let agent: AgentId = agent_of(request.agent.clone())?;
+    begin_transfer(&agent).map(|transfer| (agent, transfer))
+}
+
 /// Replaces the HOME of an agent that does not run, on this node or on a worker.
 pub(crate) async fn download_home(
     host: Host,
     mut request: DownloadHomeRequest,
 ) -> Result<DownloadHomeResponse, Status> {
+    let (agent, _transfer) = admit(&request)?;
     match request.recipient.take() {
-        Some(recipient) => relay::download_for(host, request, recipient).await,
-        None => download::download_home(host, request).await,
+        Some(recipient) => relay::download_for(host, agent, request, recipient).await,
+        None => download::download_home(host, agent, request).await,
     }
 }
 
@@ -231,4 +242,28 @@ pub(crate) async fn drop_files(host: Host) -> Result<(), Status> {
         Ok(directories.iter().try_for_each(|directory| remove_directory(directory))?)
     };
     in_background(drop_all).await.map_err(target_failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use fleet_proto::{error::reason, host::AgentKey};
+    use fleet_runtime::held_back;
+
+    use super::*;
+
+    #[test]
+    fn a_fleet_that_has_all_restores_keeps_no_other_fleet_from_its_backup() {
+        let restore = |fleet: &str| {
+            let agent = Some(AgentKey { fleet: fleet.into(), agent: "a".into() });
+            admit(&DownloadHomeRequest { agent, ..DownloadHomeRequest::default() })
+        };
+        let running: Vec<_> = (0..1_000).map_while(|_| restore("restoring").ok()).collect();
+        assert_eq!(running.len(), 128);
+        let Err(refusal) = restore("restoring") else { panic!("the share has no end") };
+        assert_eq!(reason(&refusal).as_deref(), Some("LIMIT_REACHED"));
+        assert_eq!(held_back::lately()["restoring"], "transfers of HOMEs");
+        assert!(restore("quiet").is_ok());
+        drop(running);
+        assert!(restore("restoring").is_ok());
+    }
 }

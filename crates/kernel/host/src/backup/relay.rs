@@ -3,12 +3,10 @@
 use std::{collections::BTreeMap, path::PathBuf, sync::MutexGuard};
 
 use fleet_proto::{
-    convert::host::parse_agent,
     error::{status, target_failed},
     host::{
-        AgentKey, DownloadHomeRequest, DownloadHomeResponse, HomeRecipient, HomeSource,
-        ListPointsRequest, Point, RestorePointRequest,
-        agent_host_service_client::AgentHostServiceClient,
+        DownloadHomeRequest, DownloadHomeResponse, HomeRecipient, HomeSource, ListPointsRequest,
+        Point, RestorePointRequest, agent_host_service_client::AgentHostServiceClient,
     },
 };
 use fleet_restic::{Restic, ResticError, in_background};
@@ -20,7 +18,7 @@ use tonic::{Code, Status, transport::Channel};
 use super::{download::fetch_home, fetching::clear};
 use crate::{
     homes::{backup_files::download, serving::DOWNLOADED},
-    host::{Host, points::begin_transfer},
+    host::Host,
 };
 
 type Downloads = BTreeMap<(AgentId, NodeId), PathBuf>;
@@ -92,13 +90,10 @@ async fn hand_over(
 /// Replaces the HOME of an agent that does not run on the worker `recipient`.
 pub(super) async fn download_for(
     host: Host,
+    agent: AgentId,
     mut request: DownloadHomeRequest,
     recipient: HomeRecipient,
 ) -> Result<DownloadHomeResponse, Status> {
-    let key: AgentKey = request.agent.clone().unwrap_or_default();
-    let agent: AgentId = parse_agent(&key.fleet, &key.agent)
-        .map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let _transfer = begin_transfer(&agent)?;
     let offer: Offer = Offer::begin(&host, &agent, NodeId(recipient.node_id))?;
     let runtime: Handle = Handle::current();
     // One thread does all steps, so that no thread of the async runtime deletes the files.

@@ -58,7 +58,7 @@ pub(crate) fn begin_transfer(agent: &AgentId) -> Result<Part<FleetName>, Status>
     })
 }
 
-pub(super) fn agent_of(key: Option<AgentKey>) -> Result<AgentId, Status> {
+pub(crate) fn agent_of(key: Option<AgentKey>) -> Result<AgentId, Status> {
     let key = key.unwrap_or_default();
     let agent = parse_agent(&key.fleet, &key.agent);
     agent.map_err(|error| Status::invalid_argument(error.to_string()))
