@@ -9,7 +9,7 @@ use fleet_proto::{
     home::sync_request::Part,
     host::{Assignment, HomeSource},
 };
-use fleet_runtime::spawn;
+use fleet_runtime::{held_back, spawn};
 use fleet_types::{AgentId, NodeId};
 use futures::FutureExt;
 use tempfile::TempDir;
@@ -20,7 +20,7 @@ use crate::homes::{
     copying::{CopyError, HOME_MISSING, Remote},
     peers::tests::{OTHER, PATIENCE, identity},
     table::NodeHomes,
-    turns::Party,
+    turns::{Party, Turn},
 };
 
 /// The numbers of the manual: most fetches from one node, and most of one fleet.
@@ -82,4 +82,17 @@ async fn a_fetch_into_an_existing_copy_takes_no_stream_of_the_rounds() {
     let answer = Box::pin(homes.sync(&cancelled, &remote, vec![Part::Start(start)])).await;
     let Err(CopyError::Call(status)) = answer else { panic!("the source has no HOME") };
     assert_eq!(reason(&status).as_deref(), Some(HOME_MISSING), "{status}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fleet_whose_fetch_gets_no_place_is_reported() {
+    let (_disk, homes) = boot();
+    let mut places: Vec<Turn> = Vec::new();
+    for number in 0..BOUND {
+        let party: Party = party(&format!("noisy{}", number / SHARE));
+        places.push(timeout(PATIENCE, homes.arrivals.take(&party)).await.unwrap());
+    }
+    assert!(timeout(PATIENCE, fetch(homes.clone(), "arriving", 0)).await.is_err());
+    assert_eq!(held_back::lately()["arriving"], "arrivals");
+    drop(places);
 }

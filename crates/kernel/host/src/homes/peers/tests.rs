@@ -19,7 +19,7 @@ use fleet_proto::{
         sync_request::Part,
     },
 };
-use fleet_runtime::spawn;
+use fleet_runtime::{held_back, spawn};
 use fleet_types::{AgentId, NodeId, share};
 use futures::{
     StreamExt,
@@ -176,4 +176,11 @@ async fn requests_for_rounds_leave_streams_for_the_rounds() {
     let answer = timeout(PATIENCE, Box::pin(round)).await.expect("a free stream");
     assert_eq!(reason(&answer.unwrap_err()).as_deref(), Some(HOME_MISSING));
     assert_eq!(*hanging.borrow(), ASKS_MAX);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fleet_whose_request_for_a_round_gets_no_place_is_reported() {
+    let ask: Ask = connected().0.asking();
+    open_requests(&ask, "asking", STREAMS_MAX / 4).await;
+    assert_eq!(held_back::lately()["asking"], "requests for copies");
 }
