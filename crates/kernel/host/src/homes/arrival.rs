@@ -20,7 +20,7 @@ use fleet_proto::{
     host::{Assignment, HomeSource},
     v1::home_policy::Mode,
 };
-use fleet_runtime::shares::apart;
+use fleet_runtime::{held_back, shares::apart};
 use fleet_supervision::Fault;
 use fleet_types::{AgentId, NodeId, Owner, Start, StateNumber, limits::HOME_AGE_MAX_S};
 use tokio::time::sleep;
@@ -298,7 +298,8 @@ impl NodeHomes {
         let party = (agent.fleet.clone(), NodeId(remote.source.node_id));
         let mut silent_since = None;
         loop {
-            let place = self.arrivals.take(&party).await;
+            let place =
+                held_back::await_turn(&party.0, "arrivals", self.arrivals.take(&party)).await;
             let updated = self.update(&CancellationToken::new(), &remote).await;
             drop(place);
             match updated {

@@ -7,6 +7,7 @@ use std::{
 
 use fleet_client::{Identity, STREAMS_MAX};
 use fleet_proto::home::{UpdateCopyRequest, home_copy_service_client::HomeCopyServiceClient};
+use fleet_runtime::held_back;
 use fleet_types::{NodeId, share};
 use tonic::{Status, transport::Channel};
 
@@ -54,7 +55,9 @@ impl Peers {
             let (places, party): (Arc<Pool>, Party) =
                 (places.clone(), (agent.fleet.clone(), *node));
             Box::pin(async move {
-                let _place: Turn = places.take(&party).await;
+                let place = places.take(&party);
+                let _place: Turn =
+                    held_back::await_turn(&party.0, "requests for copies", place).await;
                 let Ok(mut keeper) = channel.map(HomeCopyServiceClient::new) else { return false };
                 keeper.update_copy(request).await.is_ok()
             })
