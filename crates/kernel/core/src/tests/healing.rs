@@ -206,6 +206,20 @@ fn an_outage_of_the_provider_a_slow_disk_and_a_single_caller_make_no_node_sick()
 }
 
 #[test]
+fn the_condition_of_a_slow_disk_says_which_disk_is_slow() {
+    for (are_homes_slowest, disk) in [(true, "HOMEs"), (false, "data directory")] {
+        let mut world = World::new(|_| {});
+        world.signs(0).sync_ms = Some(700);
+        world.signs(0).are_homes_slowest = are_homes_slowest;
+        world.pass(60);
+        assert_eq!(
+            world.health().conditions[0].detail,
+            format!("a sync of the {disk} took 700 ms")
+        );
+    }
+}
+
+#[test]
 fn no_agent_stops_that_must_stay_or_cannot_start_elsewhere() {
     let check = |edit: fn(&mut AgentSpec), prepare: fn(&mut World), why: Hindrance| {
         for is_cut_off in [false, true] {

@@ -635,3 +635,28 @@ pub fn event(state: &State, event: &fleet_core::Event) -> v1::Event {
         agent: event.agent.as_ref().map(resource::agent).unwrap_or_default(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use fleet_types::{Revision, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn only_a_whole_copy_is_said_to_have_each_acknowledged_write() {
+        for is_whole in [true, false] {
+            let (copy, former) = (NodeId(1), NodeId(2));
+            let event = fleet_core::Event {
+                serial: 1,
+                at: Timestamp(1_000_000),
+                revision: Revision(1),
+                node: None,
+                agent: None,
+                what: EventKind::HomeCopyUsed { copy, former, behind_ms: 7_200, is_whole },
+            };
+            let (_, text) = about_home(&State::default(), &event);
+            assert_eq!(text.contains("no acknowledged write is missing"), is_whole, "{text}");
+            assert!(text.ends_with("may be up to 7.2 s newer"), "{text}");
+        }
+    }
+}
