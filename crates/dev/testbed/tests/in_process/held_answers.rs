@@ -100,6 +100,9 @@ fn answers_and_tasks_wait_for_a_copy_until_the_owner_decides_otherwise() {
         assert!(held.message.contains("the keeper n1 has not confirmed"), "{held:?}");
         assert!(held.action.contains("agent update f/a --home loose"), "{held:?}");
         assert_eq!(bed.problem("ANSWERS_UNCOPIED").await, None);
+        // The keeper is the only other node, so waiting for its replacement would be in vain.
+        let behind = bed.problem("HOME_BEHIND").await.unwrap();
+        assert!(behind.action.ends_with("only if another node can take the copy"), "{behind:?}");
 
         bed.loosen("f/a").await;
         assert_eq!(timeout(REPLACEMENT_MAX, answer).await, Ok(Some(false)));
