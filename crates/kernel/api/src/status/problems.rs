@@ -654,8 +654,8 @@ pub(crate) fn of_ports(state: &State, found: &Findings) -> Vec<Problem> {
 
 /// Describes agents that would lose more than some seconds of work with their nodes.
 pub(crate) fn of_copies(lagging: &Lagging) -> Vec<Problem> {
-    let action =
-        "`fleet-cluster agent get` shows the keeper and its error; the leader tries other keepers";
+    let action = "`fleet-cluster agent get` shows the keeper and its error; the leader replaces \
+                  the keeper only if another node can take the copy";
     let describe = |agent: &AgentId, reason: &str, what: &str| {
         about(resource::agent(agent), problem(reason, format!("agent {agent}: {what}"), action))
     };
