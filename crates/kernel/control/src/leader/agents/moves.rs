@@ -245,7 +245,9 @@ pub(in crate::leader) async fn run(leader: Leader, mut duty: Duty) {
         }
         // No log entry announces a current copy, an idle moment or an agent that is ready.
         let next = if pass.is_paced {
-            Next::Deadline((duty.pause() / DRAIN_HASTE).clamp(PAUSE, PLANS_PAUSE_MAX))
+            let pause: Duration = (duty.pause() / DRAIN_HASTE).clamp(PAUSE, PLANS_PAUSE_MAX);
+            mover.moved.stretch = pause.saturating_sub(PAUSE);
+            Next::Deadline(pause)
         } else if pass.has_plans {
             Next::Deadline(duty.pause().min(PLANS_PAUSE_MAX))
         } else {

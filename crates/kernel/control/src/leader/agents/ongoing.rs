@@ -22,6 +22,9 @@ const ARRIVING_MAX: Duration = Duration::from_secs(600);
 /// Longest time for a quick move, and the time for which such a move speeds its drain up. So the
 /// pace settles at the number of agents that the next nodes can start within this time.
 const QUICK: Duration = Duration::from_secs(5);
+/// Number of the leader's pauses that a move waits for: its placement, the permission to fetch its
+/// HOME, the report on that HOME, and the pass that finds the agent ready.
+const PAUSES_PER_MOVE: u32 = 4;
 
 /// A move that has begun.
 struct Ongoing {
@@ -43,6 +46,8 @@ pub(super) struct OngoingMoves {
     moves: BTreeMap<AgentId, Ongoing>,
     /// The quick moves that have just ended, each with its end and the node that the agent left.
     quick: Vec<(Instant, NodeId, AgentId)>,
+    /// Time by which the size of the cluster stretches each pause of the leader.
+    pub(super) stretch: Duration,
 }
 
 impl OngoingMoves {
@@ -67,7 +72,7 @@ impl OngoingMoves {
             let left = arrives && *evidence == Evidence::ConfirmedEmpty;
             left.then(|| (agent.id.clone(), Ongoing::new(node)))
         });
-        Self { moves: moved.collect(), quick: Vec::new() }
+        Self { moves: moved.collect(), ..Self::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -97,7 +102,10 @@ impl OngoingMoves {
     /// Forgets the agents that have arrived, but keeps those that have not left yet.
     pub(super) fn arriving(&mut self, state: &State, observed: &Observed) -> Arriving {
         let mut arriving = Arriving::new();
-        self.quick.retain(|(ended, ..)| ended.elapsed() < QUICK);
+        // The leader's own pauses do not show that starts queue up. If they counted, no move of a
+        // large cluster would be quick, and its drain would keep the first pace.
+        let quick_max: Duration = QUICK + self.stretch * PAUSES_PER_MOVE;
+        self.quick.retain(|(ended, ..)| ended.elapsed() < quick_max);
         self.moves.retain(|id, Ongoing { from, since, was_failing }| {
             let agent = state.agent(id).filter(|_| since.elapsed() < ARRIVING_MAX);
             let Some(agent) = agent else { return false };
@@ -107,7 +115,7 @@ impl OngoingMoves {
             let seen: Seen = observed.state(state, agent);
             let is_elsewhere: bool = agent.placement.as_ref().is_some_and(|it| it.node != *from);
             let has_arrived: bool = is_elsewhere && matches!(seen, Seen::Ready | Seen::Stopped);
-            if has_arrived && since.elapsed() <= QUICK {
+            if has_arrived && since.elapsed() <= quick_max {
                 self.quick.push((Instant::now(), *from, id.clone()));
             }
             let is_underway: bool = !is_up(seen) && !*was_failing;
@@ -151,13 +159,33 @@ mod tests {
     use std::sync::Arc;
 
     use fleet_core::{
-        Command, InitCluster, NodeAddress, NodeStatus, Operation, Placement, Record,
+        Command, Desired, InitCluster, NodeAddress, NodeStatus, Operation, Placement, Record,
         SetSchedulable, apply,
     };
     use fleet_types::{Generation, LeaseProfile, PortBlock, Timestamp};
 
     use super::*;
-    use crate::test_records::agent;
+    use crate::test_records::{NODE, agent, state};
+
+    #[test]
+    fn the_pauses_of_a_large_cluster_make_no_move_slow() {
+        let block = PortBlock { base: 10_240, size: 1 };
+        let placement = Some(Placement::new(NODE, block, Evidence::ConfirmedEmpty, Timestamp(1)));
+        let arrived = Agent { placement, pending: None, desired: Desired::Stopped, ..agent(0) };
+        let state = State::restore(state().records().chain([Record::Agent(Box::new(arrived))]));
+        let observed = Observed::default();
+        observed.end_first_report(NODE, |_| true);
+        let is_quick = |took_s, stretch_s| {
+            let since = Instant::now() - Duration::from_secs(took_s);
+            let moves = [(agent(0).id, Ongoing { since, ..Ongoing::new(NodeId(2)) })].into();
+            let stretch = Duration::from_secs(stretch_s);
+            let mut moved = OngoingMoves { moves, stretch, ..OngoingMoves::default() };
+            moved.arriving(&state, &observed);
+            !moved.quick_from(&[NodeId(2)].into()).is_empty()
+        };
+        assert!(is_quick(1, 0) && !is_quick(7, 0));
+        assert!(is_quick(7, 2) && !is_quick(14, 2));
+    }
 
     #[test]
     fn a_new_leader_counts_what_the_last_one_moved() {
