@@ -81,8 +81,12 @@ impl Demands {
     fn pause_before_call(&self) -> Option<Duration> {
         let tables: &Tables = &self.tables();
         let all = || tables.demands.values().map(|demand| &demand.acknowledgements);
-        let wanted = all().filter_map(|it| it.wanted_list(self.now_ms(), LEAD_MS));
-        let is_urgent: bool = wanted.map(|list| list.waited_ms.is_some()).max()?;
+        let now_ms: u64 = self.now_ms();
+        // This runs 20 times a second during a drain, so it builds as few lists as it can.
+        all().find_map(|it| it.wanted_list(now_ms, LEAD_MS))?;
+        let is_urgent: bool = all()
+            .filter(|it| it.awaits_copy())
+            .any(|it| it.wanted_list(now_ms, LEAD_MS).is_some_and(|list| list.waited_ms.is_some()));
         let changing = u32::try_from(all().filter(|it| it.is_changing()).count()).ok()?;
         Some((PAUSE_PER_AGENT * changing).min(if is_urgent { URGENT_PAUSE_MAX } else { PAUSE_MAX }))
     }
