@@ -148,7 +148,9 @@ impl Scene {
             let ratio: f64 = slow / *first.get_or_insert(slow);
             println!("| {title} | {answers} | {:.0} | {slow:.0} | {ratio:.1} |", median(waits));
             is_met &= ratio <= RATIO_MAX;
-            self.cluster.ok(&["fleet", "delete", &fleet, "--with-agents", &count.to_string()]);
+            // Without the purge, the keepers would fetch this fleet's last changes beside the next.
+            let count: String = count.to_string();
+            self.cluster.ok(&["fleet", "delete", &fleet, "--with-agents", &count, "--purge"]);
         }
         Ok(is_met)
     }
