@@ -360,6 +360,14 @@ mod tests {
     }
 
     #[test]
+    fn a_stored_change_gets_no_warning_of_an_unknown_outcome() {
+        let about = [("outcome", "stored")];
+        let late =
+            fleet_proto::error::status(Code::Unavailable, "NODE_UNREACHABLE", "late", &about);
+        assert_eq!(with_unknown_outcome(&late).message(), "late");
+    }
+
+    #[test]
     fn an_absent_agent_has_not_acted_unless_its_node_may_have_got_the_call() {
         let is_certain = |metadata: &[(&str, &str)]| {
             had_no_effect(&fleet_proto::error::status(

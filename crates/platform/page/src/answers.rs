@@ -142,6 +142,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_owner_learns_that_a_late_change_is_saved() {
+        let about = [("outcome", "stored")];
+        let late = fleet_proto::error::status(Code::Unavailable, "NODE_UNREACHABLE", "n1", &about);
+        assert!(describe(&late, false).starts_with("This is saved"));
+    }
+
+    #[test]
     fn no_error_names_a_node_to_a_limited_grant() {
         for code in (1..=16).map(Code::from) {
             for reason in ["AGENT_AWAY", "NO_LEADER", "REPLY_LOST", "OF_A_LATER_RELEASE"] {

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use fleet_proto::{
+    error::{metadata, reason},
     later_fields::API_VERSION,
     v1::{
         self, Agent, Fleet, ModelRoute, agent::State, agent_service_client::AgentServiceClient,
         change_service_client::ChangeServiceClient, fleet_service_client::FleetServiceClient,
-        model_route::Api,
+        manifest_service_client::ManifestServiceClient, model_route::Api,
     },
 };
 use fleet_testbed::{
@@ -167,19 +168,50 @@ async fn bring(scene: &Scene, number: usize) -> Client {
     panic!("the agent is not on n{number}");
 }
 
+/// Creates the agent `f/a` on the worker `n4`, lets it make one call, and returns its client.
+async fn spend_on_worker(scene: &Scene) -> Client {
+    scene.leader(1).await;
+    sleep(SECOND * 10).await;
+    let fleet = Some(routed_fleet().await);
+    let request = v1::CreateFleetRequest { fleet_id: "f".into(), fleet, ..Default::default() };
+    Box::pin(FleetServiceClient::new(scene.admin(1)).create_fleet(request)).await.unwrap();
+    let request = agent_request("f/a", |_| {});
+    Box::pin(AgentServiceClient::new(scene.admin(1)).create_agent(request)).await.unwrap();
+    let caller: Client = bring(scene, 4).await;
+    assert_call(&caller, 200).await;
+    caller
+}
+
+#[test]
+fn an_apply_goes_on_once_a_silent_node_is_fenced() {
+    Scene::play(3, 1, |scene| async move {
+        Box::pin(spend_on_worker(&scene)).await;
+        scene.switch_off(4);
+        let request = v1::ApplyManifestRequest {
+            manifest: format!("fleets: {{f: {{tokens_per_day: {SMALL}}}}}"),
+            no_wait: true,
+            ..Default::default()
+        };
+        Box::pin(ManifestServiceClient::new(scene.admin(1)).apply_manifest(request)).await.unwrap();
+    });
+}
+
+#[test]
+fn an_update_beside_an_unreachable_node_says_that_it_is_stored() {
+    Scene::play(3, 1, |scene| async move {
+        Box::pin(spend_on_worker(&scene)).await;
+        scene.close_ports(4);
+        let mut changes = ChangeServiceClient::new(scene.admin(1));
+        let refusal = Box::pin(changes.update_fleet(fleet_update(SMALL))).await.unwrap_err();
+        assert_eq!(reason(&refusal).as_deref(), Some("NODE_UNREACHABLE"));
+        assert_eq!(metadata(&refusal, "outcome").as_deref(), Some("stored"));
+    });
+}
+
 #[test]
 fn a_new_leader_waits_until_the_node_has_the_budget() {
     Scene::play(3, 1, |scene| async move {
-        scene.leader(1).await;
-        sleep(SECOND * 10).await;
-        let fleet = Some(routed_fleet().await);
-        let request = v1::CreateFleetRequest { fleet_id: "f".into(), fleet, ..Default::default() };
-        Box::pin(FleetServiceClient::new(scene.admin(1)).create_fleet(request)).await.unwrap();
-        let request = agent_request("f/a", |_| {});
-        Box::pin(AgentServiceClient::new(scene.admin(1)).create_agent(request)).await.unwrap();
-        let caller: Client = bring(&scene, 4).await;
-        assert_call(&caller, 200).await;
-
+        let caller: Client = Box::pin(spend_on_worker(&scene)).await;
         let lost: usize = scene.leader(1).await;
         scene.switch_off(lost);
         let mut changes = ChangeServiceClient::new(scene.admin(lost % 3 + 1));

@@ -197,6 +197,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_stored_change_is_not_called_unknown() {
+        let text = |outcome: &str| {
+            let (code, about) = (tonic::Code::Unavailable, [("outcome", outcome)]);
+            let late = fleet_proto::error::status(code, "NODE_UNREACHABLE", "late", &about);
+            interrupted(&late, "f").text
+        };
+        assert!(text("unknown").contains("\nit is unknown whether fleet f"));
+        assert!(text("stored").contains("\nfleet f was changed"));
+    }
+
+    #[test]
     fn a_call_has_no_more_agents_and_bytes_than_it_may() {
         let lengths = |count: usize, bytes: usize| {
             let spec = AgentSpec { runtime: "r".repeat(bytes), ..AgentSpec::default() };
