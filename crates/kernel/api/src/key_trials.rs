@@ -49,6 +49,11 @@ pub(crate) fn check_accepted(secret: &SecretName, tried: &SetSecretResponse) -> 
     Err(status(Code::FailedPrecondition, "KEY_REFUSED", why, &[("route", route.as_str())]))
 }
 
+/// Returns the error for a stored change that `node` does not have yet.
+fn stored_without(node: &str, why: String) -> Status {
+    status(Code::Unavailable, "NODE_UNREACHABLE", why, &[("node", node), ("outcome", "stored")])
+}
+
 impl Api {
     pub(crate) fn trials(&self) -> Trials<'_> {
         Trials { identity: &self.identity, keys: &self.secrets.sealing, meters: &self.meters }
@@ -75,7 +80,7 @@ impl Api {
             "secret {secret} has its new value, but node {node} does not answer, and may still use \
              the previous one: repeat the call before you revoke that key"
         );
-        Err(status(Code::Unavailable, "NODE_UNREACHABLE", why, &[("node", node.as_str())]))
+        Err(stored_without(&node, why))
     }
 
     /// Waits until the nodes use the routes and budgets of a fleet's change `number`, because the
@@ -96,7 +101,7 @@ impl Api {
             "the change is stored, but node {node} may use the previous routes and budgets until \
              it answers again"
         );
-        Err(status(Code::Unavailable, "NODE_UNREACHABLE", why, &[("node", node.as_str())]))
+        Err(stored_without(&node, why))
     }
 
     /// Waits until the nodes of a fleet's agents have the routes of the entry `index`. Unless it is

@@ -2,7 +2,7 @@
 
 use std::{error::Error, future::Future, iter::successors, time::Duration, vec};
 
-use fleet_proto::error::{is_outcome_unknown, is_parked, metadata, reason};
+use fleet_proto::error::{is_outcome_unknown, is_parked, is_stored, metadata, reason};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -67,7 +67,11 @@ pub(crate) fn had_no_effect(status: &Status) -> bool {
 }
 
 /// Returns an error with the same code and reason, whose message says that the outcome is unknown.
+/// The error of a stored change stays as it is.
 pub fn with_unknown_outcome(status: &Status) -> Status {
+    if is_stored(status) {
+        return status.clone();
+    }
     let message: String =
         format!("{}{OUTCOME_WARNING}", status.message().trim_end_matches(OUTCOME_WARNING));
     let details = status.details().to_vec().into();

@@ -56,6 +56,11 @@ pub fn is_outcome_unknown(status: &Status) -> bool {
     metadata(status, "outcome").is_some_and(|outcome| outcome == "unknown")
 }
 
+/// Returns whether a failed call has stored its change, which only a node still lacks.
+pub fn is_stored(status: &Status) -> bool {
+    metadata(status, "outcome").is_some_and(|outcome| outcome == "stored")
+}
+
 /// Returns the error for an invalid field of a request.
 pub fn invalid_field(
     reason: &str,

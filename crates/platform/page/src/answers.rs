@@ -3,7 +3,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use fleet_client::OUTCOME_WARNING;
-use fleet_proto::error::{metadata, reason};
+use fleet_proto::error::{is_stored, metadata, reason};
 use futures::{
     StreamExt,
     stream::{self, BoxStream},
@@ -69,6 +69,7 @@ fn describe(status: &Status, sees_nodes: bool) -> String {
         ("AGENT_REFUSED" | "BOT_INVALID" | "EDIT_NOT_ALLOWED" | "EMBEDDING_FAILED", _)
         | ("", Code::InvalidArgument) => status.message(),
         (_, Code::InvalidArgument) if metadata(status, "field").is_some() => status.message(),
+        _ if is_stored(status) => "This is saved, but the previous value may still be in use.",
         ("KEY_REFUSED", _) => "The provider refuses this key, so the present one stays.",
         ("KEY_UNTRIED", _) => "This key could not be tried, so the present one stays. Try again.",
         ("AGENT_STOPPED", _) => "The agent is stopped. Start it first.",

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use fleet_client::{is_unanswered, lookup::display_agent, request_id};
 use fleet_proto::{
+    error::is_stored,
     later_fields::API_VERSION,
     v1::{
         Agent, Change, ChangeEffect, Fleet, FleetBounds, UpdateFleetAndAgentsRequest,
@@ -183,6 +184,7 @@ pub(crate) async fn carry_out(
 /// Explains why a call failed, and what it may have changed.
 fn interrupted(status: &Status, fleet: &str) -> Refusal {
     let outcome = match is_unanswered(status) {
+        true if is_stored(status) => format!("fleet {fleet} was changed, perhaps only in part"),
         true => format!("it is unknown whether fleet {fleet} was changed"),
         false => format!("fleet {fleet} was not changed, or only some of its agents"),
     };
