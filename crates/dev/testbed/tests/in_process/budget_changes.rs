@@ -133,6 +133,17 @@ fn the_first_call_after_an_undo_or_its_repeat_obeys_the_previous_budget() {
 }
 
 #[test]
+fn the_first_call_after_the_removal_of_the_last_route_finds_no_route() {
+    run(async |bed| {
+        let caller: Client = spend(bed).await;
+        let mut update: v1::UpdateFleetRequest = fleet_update(0);
+        update.update_mask.get_or_insert_default().paths = vec!["models".into()];
+        Box::pin(ChangeServiceClient::new(bed.admin()).update_fleet(update)).await.unwrap();
+        assert_call(&caller, 404).await;
+    });
+}
+
+#[test]
 fn updates_in_a_row_do_not_wait_a_second_each() {
     run(async |bed| {
         let caller: Client = spend(bed).await;
