@@ -89,8 +89,12 @@ impl Api {
     /// The stored change says what to wait for, so that a repeated request waits, too.
     pub(crate) async fn await_budgets(&self, fleet: &FleetName, number: u64) -> Result<(), Status> {
         let budgeted = |state: &State| {
-            let rollouts = state.rollouts(state.fleets().get(fleet)?);
-            Some(rollouts.get(number)?.budgeted_agents()?.to_vec())
+            let record = state.fleets().get(fleet)?;
+            let rollouts = state.rollouts(record);
+            // The nodes have nothing of a fleet without routes, unless the change removed the last.
+            let has_routes: bool = !record.models.routes.is_empty();
+            let change = rollouts.get(number).filter(|it| has_routes || it.may_change_routes())?;
+            Some(change.budgeted_agents()?.to_vec())
         };
         let Some(only) = self.raft.read(budgeted) else { return Ok(()) };
         let index: u64 = *self.raft.applied_index().borrow();

@@ -94,6 +94,7 @@ impl Leader {
     fn lack(&self, state: &State, agent: &fleet_core::Agent) -> Option<Standing> {
         self.proves_access.then_some(())?;
         self.api.uncertified(state, &agent.spec, &self.certified).or_else(|| {
+            state.fleets().get(&agent.id.fleet).filter(|it| !it.models.routes.is_empty())?;
             let node = self.api.meters.node_with_old_routes(state, agent, self.index)?;
             Some(Standing::Waits(format!("node {node} has yet to get its routes and budgets")))
         })

@@ -121,11 +121,10 @@ impl Meters {
         agent: &Agent,
         index: u64,
     ) -> Option<&'a NodeName> {
-        let has_routes: bool = !state.fleets().get(&agent.id.fleet)?.models.routes.is_empty();
         let node = state.nodes().get(&agent.placement.as_ref()?.node)?;
         let indexes = self.route_indexes.lock().expect("no holder panics");
         let is_behind: bool = indexes.get(&node.id).is_none_or(|known| *known < index);
-        (has_routes && is_behind && node.status == NodeStatus::Active).then_some(&node.name)
+        (is_behind && node.status == NodeStatus::Active).then_some(&node.name)
     }
 
     /// Replaces the reservations of a node.

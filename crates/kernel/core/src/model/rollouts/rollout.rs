@@ -81,6 +81,14 @@ impl Rollout {
         Some(&self.agents)
     }
 
+    /// Returns whether the change may have added, changed or removed a route.
+    pub fn may_change_routes(&self) -> bool {
+        const ROUTES: &str = "fleet.models";
+        // The parts are sorted, so a full list may end before the routes.
+        self.parts.get(Self::PARTS_NAMED_MAX - 1).is_some_and(|last| last.as_str() < ROUTES)
+            || self.parts.iter().any(|part| field_of(part) == ROUTES)
+    }
+
     /// Returns whether the change waits for no idle moment, because it may end an outage or a leak.
     pub fn is_urgent(&self) -> bool {
         self.is_secret || self.undoes > 0
