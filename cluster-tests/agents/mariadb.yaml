@@ -1,4 +1,5 @@
-# MariaDB behind a TCP route, with a client that logs as `database_writer.py` does. Tests replace LOG.
+# MariaDB behind a TCP route, with a client that logs as `database_writer.py` does.
+# Tests replace the words LOG and PAUSE.
 fleets:
   f:
     environment: {PATH: "/usr/sbin:/usr/bin:/bin"}
@@ -25,7 +26,7 @@ fleets:
           - sh
           - -c
           - |
-            while sleep 0.03; do
+            while sleep PAUSE; do
               number=$(date +%s%N)
               mariadb --no-defaults -h 127.0.0.1 -P 7410 test -e "
                 create table if not exists numbers (number bigint primary key);

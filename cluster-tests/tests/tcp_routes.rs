@@ -268,7 +268,8 @@ fn slow_mariadb_loses_no_acknowledged_write_in_power_cuts() {
     let mut cluster: Cluster = hosts.form(3, "default");
     cluster.ok(&["placement", "set", "--rebalance", "false"]);
     let log: String = cluster.shared().join("acknowledged").display().to_string();
-    apply(&cluster, &read_checkout("cluster-tests/agents/mariadb.yaml").replace("LOG", &log));
+    let stack: String = read_checkout("cluster-tests/agents/mariadb.yaml").replace("PAUSE", "0.03");
+    apply(&cluster, &stack.replace("LOG", &log));
     for cut in 1..=CUTS {
         let victim: u32 = cluster.wait_ready_anywhere("f/db", 120);
         if host_of(&cluster.agent("f/writer")) == victim {
