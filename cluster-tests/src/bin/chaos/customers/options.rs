@@ -101,7 +101,7 @@ pub struct Options {
         ]
     )]
     pub bad_day: Option<Vec<Mishap>>,
-    /// Let faults overlap, and add old disks, wrong clocks, resting bots, approvals and databases
+    /// Let faults overlap, and add more faults, resting and noisy agents, approvals and databases
     #[arg(long, requires = "bad_day")]
     pub worse: bool,
     /// Nanobots of a bad day, beside the bots of --runtime and --channels

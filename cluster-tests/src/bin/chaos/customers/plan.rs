@@ -46,6 +46,8 @@ const FAILURES: [Mishap; 14] = [
 ];
 /// The further failures of a worse day. They come first, so that a short day has them.
 const WORSE_FAILURES: [Mishap; 2] = [Mishap::OldDisk, Mishap::LostHeir];
+/// The further mishap of a worse day that brings no probation. It comes first, too.
+const WORSE_OTHER: Mishap = Mishap::SlowKeepers;
 const OTHERS: [Mishap; 13] = [
     Mishap::BrokenLink,
     Mishap::DamagedCopy,
@@ -75,6 +77,8 @@ pub enum Mishap {
     OldDisk,
     /// The node loses its power, and then the node that has taken its bots.
     LostHeir,
+    /// Both other nodes have slow disks, so that the node finds no quick keeper.
+    SlowKeepers,
 }
 
 impl fmt::Display for Mishap {
@@ -86,6 +90,7 @@ impl fmt::Display for Mishap {
             Self::DamagedCopy => "damaged-copy".into(),
             Self::OldDisk => "old-disk".into(),
             Self::LostHeir => "lost-heir".into(),
+            Self::SlowKeepers => "slow-keepers".into(),
         })
     }
 }
@@ -94,7 +99,7 @@ impl FromStr for Mishap {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let all = || FAILURES.into_iter().chain(WORSE_FAILURES).chain(OTHERS);
+        let all = || FAILURES.into_iter().chain(WORSE_FAILURES).chain(OTHERS).chain([WORSE_OTHER]);
         all().find(|it| it.to_string() == text).ok_or_else(|| {
             let mut names: Vec<String> = all().map(|it| it.to_string()).collect();
             names.sort();
@@ -179,9 +184,10 @@ impl Plan {
         }
     }
 
-    /// Adds the failures of a worse day.
+    /// Adds the mishaps of a worse day.
     pub fn worsen(&mut self) {
         WORSE_FAILURES.into_iter().rev().for_each(|it| self.failures.push_front(it));
+        self.others.push_front(WORSE_OTHER);
     }
 
     /// Returns the pause after a mishap, in which guests meet a sound cluster.

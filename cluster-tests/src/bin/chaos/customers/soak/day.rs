@@ -14,15 +14,17 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use cluster_tests::Cluster;
 use fleet_proto::v1::{Node, node_condition::Kind};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use serde_json::Value;
 
 use super::{
     backups, changes,
-    desk::Desk,
+    crowd::{self, Chats},
+    desk::{Desk, insist_for},
     edits,
     pairs::{self, COMPANIONS, Companion},
     refunds, rows,
@@ -56,6 +58,8 @@ const HEALING: Duration = Duration::from_secs(300);
 const CLOSING: Duration = Duration::from_secs(30);
 /// Time after the end of the day from which on the judge waits only briefly.
 const OVERTIME: Duration = Duration::from_secs(420);
+/// Longest time until the last agents are ready, once nothing moves any more.
+const LAST_STARTS: Duration = Duration::from_secs(30);
 /// Number of backups in a long day.
 const BACKUPS: u32 = 12;
 
@@ -94,12 +98,13 @@ pub fn run_bad_day(args: &Args, options: &Options, rng: &mut ChaCha8Rng) -> Resu
     println!("in all: {}", run.totals());
     broken.extend(Guests::judge(&run));
     broken.extend(judge_errands(&run));
-    broken.extend(run.world.record().losses.iter().map(|it| format!("status named a loss: {it}")));
+    broken.extend(judge_losses(&run));
     let spread = sick::await_spread(&run, repaired);
     if spread.is_err() {
         println!("status says:\n{}", run.cluster.cli(&["status"]).out);
     }
     soak.desk.check("agents and copies", spread.map(|it| println!("agents and copies: {it}")));
+    soak.desk.check("agents", insist_for(LAST_STARTS, || check_readiness(&run)));
     soak.desk.check("logs", copy_logs(&run, &folder).and(report::save_logs(&run, Some(folder))));
     // Growth fails no day, because conversations grow and every daemon restarts.
     soak.samples.print_verdict(soak.length);
@@ -110,6 +115,30 @@ pub fn run_bad_day(args: &Args, options: &Options, rng: &mut ChaCha8Rng) -> Resu
     broken.extend(restored.err().map(|error| format!("the restore: {error:#}")));
     ensure!(broken.is_empty(), "{}", broken.join("\n"));
     println!("\nno promise is broken");
+    Ok(())
+}
+
+/// Prints and returns the possible losses and missing copies that `status` has named.
+///
+/// No mishap leaves a node alone, so nothing excuses an acknowledgement without a copy.
+fn judge_losses(run: &Run) -> Vec<String> {
+    let record = run.world.record();
+    println!(
+        "{} answers of status named {} possible losses or acknowledgements without a copy",
+        record.samples.len(),
+        record.losses.len()
+    );
+    record.losses.iter().map(|it| format!("status named a loss: {it}")).collect()
+}
+
+/// Fails if an agent is left for an operator. A resting agent counts as ready.
+fn check_readiness(run: &Run) -> Result<()> {
+    let agents: Vec<Value> = run.cluster.agents().context("no node lists the agents")?;
+    let unready = agents.iter().filter(|it| it["state"] != "STATE_READY");
+    let unready: Vec<String> =
+        unready.map(|it| format!("{} {}", it["name"], it["state"])).collect();
+    ensure!(unready.is_empty(), "not ready: {}", unready.join(", "));
+    println!("all {} agents are ready", agents.len());
     Ok(())
 }
 
@@ -143,15 +172,21 @@ fn live(soak: &mut Soak, run: &mut Run, folder: &Path, rng: &mut ChaCha8Rng) -> 
         machines: (1..=NODES).map(|node| Machine { node, ..Machine::default() }).collect(),
         sicknesses: BTreeMap::new(),
         mishaps: 0,
+        uncopied: BTreeMap::new(),
         run,
         desk,
         began,
     };
     let is_worse: bool = day.run.options.worse;
+    let mut chats: [Chats; 2] = Chats::of_fleets();
     let ended = thread::scope(|scope| {
         if is_worse {
             day.plan.worsen();
             scope.spawn(|| refunds::work(desk, end));
+            scope.spawn(|| desk.check("noise", crowd::make_noise(desk, end)));
+            for fleet in &mut chats {
+                scope.spawn(move || fleet.work(desk, end));
+            }
         }
         scope.spawn(|| tasks::work(desk, end));
         // After a failover, idle agents start behind all bots.
@@ -161,6 +196,7 @@ fn live(soak: &mut Soak, run: &mut Run, folder: &Path, rng: &mut ChaCha8Rng) -> 
         while Instant::now() + CLOSING < end {
             desk.check("the next mishap", guarded(|| day.strike(rng)));
             desk.check("the machines", guarded(|| day.tidy(samples, folder)));
+            desk.check("copies", day.note_uncopied());
             thread::sleep(day.plan.pause().min(end.saturating_duration_since(Instant::now())));
         }
         end.max(Instant::now())
@@ -172,7 +208,9 @@ fn live(soak: &mut Soak, run: &mut Run, folder: &Path, rng: &mut ChaCha8Rng) -> 
     if is_worse {
         desk.check("refunds", refunds::judge(desk));
         desk.check("rows", rows::judge(desk));
+        chats.iter_mut().for_each(|fleet| fleet.judge(desk));
     }
+    desk.check("copies", day.judge_uncopied());
     Ok(ended)
 }
 
@@ -185,6 +223,8 @@ struct Day<'a, 'b> {
     sicknesses: BTreeMap<Case, u32>,
     /// Number of mishaps so far.
     mishaps: usize,
+    /// Each agent's highest count of acknowledgements without a copy.
+    uncopied: BTreeMap<String, u64>,
 }
 
 impl Day<'_, '_> {
@@ -244,6 +284,7 @@ impl Day<'_, '_> {
             Mishap::DamagedCopy => wear::damage_copy(self.run, machine.bots[0]),
             Mishap::OldDisk => pairs::put_old_disk_in(self.run, node, rng),
             Mishap::LostHeir => pairs::lose_the_heir(self.run, node),
+            Mishap::SlowKeepers => wear::slow_keepers(self.run, node),
             Mishap::Sickness(case) => {
                 *self.sicknesses.entry(case).or_default() += 1;
                 sick::afflict(self.run, case, node).map(|times| self.desk.say(&times))
@@ -260,6 +301,25 @@ impl Day<'_, '_> {
             self.desk.finished_tasks().len(),
             self.desk.failure_count()
         ));
+        Ok(())
+    }
+
+    /// Reads the agents' counts of acknowledgements without a copy, which each move resets.
+    fn note_uncopied(&mut self) -> Result<()> {
+        for agent in self.run.wait("the agents", API_PAUSE, || self.run.cluster.agents())? {
+            if let Some(count) = agent["uncopiedAnswers"]["count"].as_str() {
+                let name: &str = agent["name"].as_str().unwrap_or_default();
+                let highest: &mut u64 = self.uncopied.entry(name.to_owned()).or_default();
+                *highest = count.parse::<u64>()?.max(*highest);
+            }
+        }
+        Ok(())
+    }
+
+    fn judge_uncopied(&mut self) -> Result<()> {
+        self.note_uncopied()?;
+        self.desk.count("acknowledgements without a copy", self.uncopied.values().sum());
+        ensure!(self.uncopied.is_empty(), "acknowledgements lacked a copy: {:?}", self.uncopied);
         Ok(())
     }
 

@@ -3,10 +3,11 @@
 //! Beside the customers, `work` gives `tasks`, `changes`, `writes` and `backups` a thread each.
 //! They check that nothing acknowledged is lost. Between faults, the run samples the daemons'
 //! `levels`. `day` uses the same work for a bad day, with `edits` of bots and faults of its own.
-//! A worse day adds `pairs` of faults, `refunds` and `rows`.
+//! A worse day adds `pairs` of faults, `refunds`, `rows` and a `crowd` of further agents.
 
 mod backups;
 mod changes;
+mod crowd;
 mod day;
 mod desk;
 mod edits;

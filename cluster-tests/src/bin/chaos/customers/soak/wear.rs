@@ -1,10 +1,10 @@
-//! The mishaps of a bad day that stop no machine: a broken link, and a damaged copy.
+//! The mishaps of a bad day that stop no machine: a broken link, slow keepers, a damaged copy.
 
 use std::{
     fs::{self, File},
     os::unix::fs::FileExt,
     path::PathBuf,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result};
@@ -18,6 +18,10 @@ use crate::customers::{
 /// The day stands for weeks, so nodes read their copies back each minute instead of each day.
 pub const TIMERS: &str = "home_check_pause_ms = 60000";
 const ROT: &[u8] = b"rotten";
+/// Delay of each sync of a slow keeper. Leases need syncs, too, and must outlast the mishap.
+const KEEPER_DELAY: Duration = Duration::from_millis(500);
+/// Number of messages that each bot answers while the keepers are slow.
+const SLOW_ROUNDS: u32 = 3;
 
 /// Parts a node from the next one, until all bots serve and have current copies again.
 pub fn break_link(run: &mut Run, node: u32) -> Result<()> {
@@ -30,6 +34,19 @@ pub fn break_link(run: &mut Run, node: u32) -> Result<()> {
         .and_then(|()| run.await_safety(Instant::now()))
         .and_then(|()| run.await_service());
     directions.iter().for_each(|(from, to)| run.cluster.unsilence(*from, *to));
+    served.and(run.await_safety(Instant::now()))
+}
+
+/// Slows the disks of all other nodes down, while guests write to all bots.
+pub fn slow_keepers(run: &Run, node: u32) -> Result<()> {
+    let delay = |delay: Duration| {
+        (1..=NODES).filter(|it| *it != node).for_each(|it| run.cluster.delay_syncs(it, delay));
+    };
+    // A daemon that has just been killed would lose its lease if it started on a slow disk.
+    run.await_safety(Instant::now())?;
+    delay(KEEPER_DELAY);
+    let served = (0..SLOW_ROUNDS).try_for_each(|_| run.await_service());
+    delay(Duration::ZERO);
     served.and(run.await_safety(Instant::now()))
 }
 

@@ -14,7 +14,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::{
     backups::{self, Backups},
-    changes,
+    changes, crowd,
     desk::{self, Desk},
     levels::{LEVEL_RUN, SURVIVOR},
     rows,
@@ -83,6 +83,7 @@ impl Soak {
         }
         if run.options.worse {
             rows::open(&desk)?;
+            crowd::open(&desk)?;
         }
         let backups: Backups = Backups::open(&desk)?;
         let samples: Samples = Samples::open(&report::log_folder(run.options.logs.clone())?)?;
