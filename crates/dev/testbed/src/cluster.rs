@@ -211,6 +211,11 @@ impl Testbed {
         self.with_script(agent, |it| it.stalls_all_keepers = are_stalled);
     }
 
+    /// Lets an agent's HOME exceed the limits, so that no other node can copy or fetch it.
+    pub fn overfill_home(&self, agent: &str) {
+        self.with_script(agent, |it| it.is_home_too_large = true);
+    }
+
     /// Lets `server` answer on the port of an agent with this offset.
     pub fn serve_port(&self, agent: &str, offset: u32, server: &Server) {
         self.with_script(agent, |it| it.ports.insert(offset, server.address));

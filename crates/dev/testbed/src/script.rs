@@ -63,6 +63,8 @@ pub(crate) struct Script {
     /// The node on which copies of the agent's HOME make no progress.
     pub(crate) stalled_keeper: Option<fleet_types::NodeId>,
     pub(crate) stalls_all_keepers: bool,
+    /// True if the HOME exceeds the limits, so that no other node can read it.
+    pub(crate) is_home_too_large: bool,
     pub(crate) received: Vec<Message>,
     /// The notes with which the node has asked the agent for a turn, by their request ids. The guest
     /// gets no answer to a note with the word `mute`.

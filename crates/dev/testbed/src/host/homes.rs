@@ -83,6 +83,9 @@ impl World {
         {
             return Err("no answer");
         }
+        if self.scripts.with(id, |it| it.is_home_too_large) {
+            return Err("HOME is too large");
+        }
         let key = Some(agent_key(id));
         let names = |all: &HomeReaders| {
             all.readers.iter().any(|it| it.node_id == reader.0 && it.agent == key)
@@ -164,6 +167,9 @@ impl ScriptedHost {
         self.world.homes().kept.remove(&key);
         let source = order.home_source.as_ref().filter(|_| self.awaits_home(id, order));
         if let Some(source) = source {
+            if self.world.scripts.with(id, |it| it.is_home_too_large) {
+                return Err("HOME is too large");
+            }
             let answered = async {
                 while self.world.check_reader(node, id, source).is_err() {
                     sleep(Duration::from_millis(100)).await;

@@ -6,9 +6,9 @@ use fleet_proto::{
     error::reason,
     v1::{
         DrainNodeRequest, MoveAgentRequest, PlanRebalanceRequest, RestartAgentRequest,
-        RestartFleetRequest, ResumeChangeRequest, Role, StopChangeRequest, agent::State,
-        change_service_client::ChangeServiceClient, cluster_service_client::ClusterServiceClient,
-        node_service_client::NodeServiceClient,
+        RestartFleetRequest, ResumeChangeRequest, Role, StopChangeRequest, UncordonNodeRequest,
+        agent::State, change_service_client::ChangeServiceClient,
+        cluster_service_client::ClusterServiceClient, node_service_client::NodeServiceClient,
     },
 };
 use fleet_testbed::{Testbed, agent_name, run, within};
@@ -237,4 +237,68 @@ fn a_drain_exceeds_its_pace_only_if_it_may_speed_up() {
             assert_eq!(largest_step > 1, speed_up);
         });
     }
+}
+
+/// Runs a test after the deadline of a drain has sent `f/a` to n2, while its HOME cannot leave n1.
+fn with_home_left_behind(test: impl AsyncFnOnce(&mut Testbed)) {
+    run(async |bed| {
+        bed.create_fleet("f").await;
+        bed.create_agent("f/a").await;
+        bed.overfill_home("f/a");
+        bed.join(Role::Worker).await;
+        let request = DrainNodeRequest {
+            name: bed.node(1).name(),
+            deadline: Duration::from_secs(2).try_into().ok(),
+            ..Default::default()
+        };
+        NodeServiceClient::new(bed.admin()).drain_node(request).await.unwrap();
+        within(60, "a failed fetch", async || {
+            (bed.get_agent("f/a").await.state() == State::BackingOff).then_some(())
+        })
+        .await;
+        test(bed).await;
+    });
+}
+
+async fn uncordon(bed: &Testbed) {
+    let request = UncordonNodeRequest { name: bed.node(1).name(), ..Default::default() };
+    NodeServiceClient::new(bed.admin()).uncordon_node(request).await.unwrap();
+}
+
+#[test]
+fn a_move_back_to_the_node_with_the_home_waits_for_no_copy() {
+    with_home_left_behind(async |bed| {
+        // The leader does not move a stopped agent by itself.
+        bed.stop_agent("f/a").await;
+        sleep(Duration::from_secs(10)).await;
+        uncordon(bed).await;
+        let node = bed.node(1).name();
+        let request = MoveAgentRequest { name: agent_name("f/a"), node, ..Default::default() };
+        bed.agents().move_agent(request).await.unwrap();
+        within(10, "the move", async || (bed.get_node(1).await.agents == 1).then_some(())).await;
+        bed.start_agent("f/a").await;
+        assert_eq!(bed.wait_ready("f/a").await, 1);
+    });
+}
+
+#[test]
+fn an_agent_returns_to_its_home_once_that_node_takes_agents_again() {
+    with_home_left_behind(async |bed| {
+        sleep(Duration::from_secs(30)).await;
+        uncordon(bed).await;
+        assert_eq!(bed.wait_ready("f/a").await, 1);
+    });
+}
+
+#[test]
+fn an_agent_that_cannot_fetch_its_home_names_the_way_back() {
+    with_home_left_behind(async |bed| {
+        let way = "`fleet-cluster node uncordon n1`, then `fleet-cluster agent move f/a n1`";
+        let message = bed.get_agent("f/a").await.state_message;
+        assert!(message.contains(way), "{message}");
+        for reason in ["AGENT_UNREADY", "NODE_DRAINING"] {
+            let problem = within(120, reason, async || bed.problem(reason).await).await;
+            assert!(problem.action.contains(way), "{problem:?}");
+        }
+    });
 }
