@@ -205,6 +205,7 @@ impl Api {
         if is_whole {
             maintenance::advise(state, &mut problems);
         }
+        problems.iter_mut().for_each(|problem| self.advise_way_back(state, problem));
         let (waiting_moves, waiting_move_count) = self.waiting_moves(state, caller);
         let mut status = ClusterStatus {
             cluster_id: cluster.map(|c| c.id.to_string()).unwrap_or_default(),

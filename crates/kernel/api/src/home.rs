@@ -126,6 +126,9 @@ impl Api {
         shown.newer_home_node =
             agent.writes().newer_on.map(|it| node_name(state, it)).unwrap_or_default();
         show_replacement(state, agent, shown);
+        if let Some(way) = self.way_back(state, agent) {
+            shown.state_message += &format!("; {way}");
+        }
         if !waits_for_home(agent) {
             return;
         }

@@ -93,9 +93,12 @@ impl Api {
             return words;
         }
         let copy = self.copies.of(agent).into_iter().find(|it| it.node == to && it.report.is_copy);
-        let progress: String = match copy {
-            Some(copy) if !copy.report.problem.is_empty() => copy.report.problem,
-            Some(copy) if copy.report.generation == agent.generation.0 => {
+        let progress: String = match (self.copies.awaited_source(agent), copy) {
+            (Some(from), _) => {
+                format!("the HOME has yet to arrive from {}", node_name(state, from))
+            }
+            (_, Some(copy)) if !copy.report.problem.is_empty() => copy.report.problem,
+            (_, Some(copy)) if copy.report.generation == agent.generation.0 => {
                 format!("the copy is {} s behind", copy.age_ms / 1_000)
             }
             _ => "the first copy is under way".into(),

@@ -5,6 +5,7 @@
 //! - `sick_nodes.rs` describes the conditions of nodes.
 //! - `absent_nodes.rs` describes the nodes that are fenced or have moved.
 //! - `maintenance.rs` follows a drain to its end, and advises to open closed nodes.
+//! - `way_back.rs` advises on agents whose nodes fail to fetch their HOMEs.
 //! - `clock_problems.rs` names wrong clocks.
 //! - `voter_problems.rs` and `differing_voters.rs` find the problems of consensus.
 //! - `memory_problems.rs` finds the problems about memory and swap.
@@ -47,6 +48,7 @@ pub(crate) mod runtime_problems;
 pub(crate) mod sick_nodes;
 mod uncopied;
 pub(crate) mod voter_problems;
+mod way_back;
 
 pub use self::{
     notifier::{Deliveries, Life, Note, cut, hears_calls, takes_texts, waits_of},

@@ -324,12 +324,7 @@ impl NodeHomes {
                 }
                 // The copy here may be older than a keeper's copy. If the node is lost, the leader
                 // chooses among all copies, and states the loss.
-                Err(error) => {
-                    let node = remote.source.node_id;
-                    return Err(refused(format!(
-                        "its HOME cannot be fetched from node {node}: {error}"
-                    )));
-                }
+                Err(error) => return Err(refused(format!("its HOME cannot be fetched: {error}"))),
             }
         }
     }

@@ -169,7 +169,8 @@ impl Host {
         let Some(held) = self.homes().begin_replacing(agent).filter(|_| !self.is_arriving(agent))
         else {
             let why: String = format!(
-                "the HOME of agent {agent} is being replaced or has not arrived; try again later"
+                "the HOME of agent {agent} is being replaced or has not arrived; try again \
+                 later, or see `fleet-cluster agent get {agent}`"
             );
             return Err(refuse("HOME_NOT_CHANGED", why));
         };

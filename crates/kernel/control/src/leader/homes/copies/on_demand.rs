@@ -64,6 +64,18 @@ impl Inner {
         self.keepers.keys().copied().filter(has_changed).collect()
     }
 
+    /// Returns whether `to` still has the HOME that the agent's node has not fetched.
+    ///
+    /// Without a report of that node, or right after a move, the HOME may have arrived unnoticed.
+    pub(super) fn is_way_back(&self, agent: &Agent, to: NodeId) -> bool {
+        agent.placement.as_ref().is_some_and(|placement| {
+            placement.home == Some(to)
+                && placement.placed.plus_ms(ARRIVAL_MS) <= clock::cluster_now()
+                && self.hosts.contains_key(&placement.node)
+                && !self.has_arrived(agent)
+        })
+    }
+
     /// Asks for reports on the HOMEs that are on their way, because an agent gets a keeper only
     /// after its HOME has arrived.
     pub(super) fn ask_for_arrivals(&mut self, state: &State) -> Arrivals {

@@ -109,7 +109,8 @@ impl Copies {
     /// better while the agent runs. The node must also have the result of the agent's build.
     pub(crate) fn ask_for_copy(&self, agent: &Agent, to: NodeId) -> bool {
         let unbuilt: Option<Unbuilt> = self.builds.request_for_move(agent, to);
-        if agent.spec.wants.home.mode() == HomeMode::Local {
+        // On the way back, the agent's node has nothing to copy, so a wait would never end.
+        if agent.spec.wants.home.mode() == HomeMode::Local || self.inner().is_way_back(agent, to) {
             return unbuilt.is_none();
         }
         let inner: &mut Inner = &mut self.inner();
