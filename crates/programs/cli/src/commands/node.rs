@@ -342,7 +342,7 @@ async fn drain(
         if said.replace(now) != now {
             eprintln!("node {node}: {} agents are left, {} of them are moving", now.0, now.1);
         }
-        Ok(Err(describe_drain(&drain)))
+        Ok(Err(describe_drain(&drain, interrupt_now)))
     };
     // The last agents are stopped at the deadline, and need the usual time for that.
     let seconds = wait.timeout + deadline.unwrap_or(0);
@@ -353,7 +353,7 @@ async fn drain(
 }
 
 /// Says why a drain is not complete.
-fn describe_drain(drain: &v1::Drain) -> String {
+fn describe_drain(drain: &v1::Drain, _interrupt_now: bool) -> String {
     let left: String = format!("{} agents are left", drain.agents_left);
     match drain.waits_for.first() {
         _ if !drain.obstacle.is_empty() => format!("{left}; {}", drain.obstacle),
@@ -595,5 +595,31 @@ async fn warn_of_majority(client: &Client, node: &str) {
             "warning: keep the machine on, because all agents would stop without its vote; \
              `fleet-cluster node may-stop {node}` says when it may go"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn described(waits: &[&str], interrupt_now: bool) -> String {
+        let waits_for: Vec<String> = waits.iter().map(ToString::to_string).collect();
+        let drain = v1::Drain { agents_left: 1, waits_for, ..Default::default() };
+        describe_drain(&drain, interrupt_now)
+    }
+
+    #[test]
+    fn a_drain_advises_now_only_where_it_helps() {
+        let work: &str = "agent f/a first finishes its work (1 turn), for at most 120 s";
+        assert!(described(&[work], false).ends_with("`--now` skips waits for work"));
+        assert_eq!(described(&[work], true), format!("1 agent left; {work}"));
+        let copy: &str = "agent f/a stays until n1 has a current copy of its HOME";
+        assert_eq!(described(&[copy], false), format!("1 agent left; {copy}"));
+    }
+
+    #[test]
+    fn a_drain_guesses_no_reason() {
+        let text: String = described(&[], false);
+        assert!(text.contains("`fleet-cluster status`") && !text.contains("room"), "{text}");
     }
 }
