@@ -21,7 +21,7 @@ use crate::{
         idle, last_loss, port,
     },
     lookup::{display_agent, list_nodes, node_name},
-    output::{age, columns, last, print, short},
+    output::{age, columns, last, number_of, print, short},
 };
 
 /// The `node` commands.
@@ -336,11 +336,11 @@ async fn drain(
         if shown.agents == 0 {
             return Ok(Err(format!("other nodes still fetch the HOMEs of {homes_left} agents")));
         }
-        let ended = || format!("somebody ended the drain; {} agents are left", shown.agents);
+        let ended = || format!("somebody ended the drain; {}", agents_left(shown.agents));
         let drain = shown.drain.with_context(ended)?;
         let now = (drain.agents_left, drain.agents_leaving);
         if said.replace(now) != now {
-            eprintln!("node {node}: {} agents are left, {} of them are moving", now.0, now.1);
+            eprintln!("node {node}: {}, {} moving", agents_left(now.0), now.1);
         }
         Ok(Err(describe_drain(&drain, interrupt_now)))
     };
@@ -352,17 +352,20 @@ async fn drain(
     moved.await.with_context(|| format!("node {node} is empty, but not all its agents serve again"))
 }
 
+fn agents_left(count: u32) -> String {
+    format!("{} left", number_of(count as usize, "agent"))
+}
+
 /// Says why a drain is not complete.
-fn describe_drain(drain: &v1::Drain, _interrupt_now: bool) -> String {
-    let left: String = format!("{} agents are left", drain.agents_left);
+fn describe_drain(drain: &v1::Drain, interrupt_now: bool) -> String {
+    let left: String = agents_left(drain.agents_left);
     match drain.waits_for.first() {
         _ if !drain.obstacle.is_empty() => format!("{left}; {}", drain.obstacle),
+        // `--now` skips no wait for a copy or a build.
+        Some(wait) if interrupt_now || wait.contains(" stays until ") => format!("{left}; {wait}"),
         Some(wait) => format!("{left}; {wait}; `--now` skips waits for work"),
         None if drain.agents_leaving > 0 => left,
-        None => format!(
-            "{left}; none is moving, because no other node has room (see `agent explain`), or \
-             because the agents that moved are still starting"
-        ),
+        None => format!("{left}; none is moving now, and `fleet-cluster status` says what waits"),
     }
 }
 
