@@ -49,6 +49,10 @@ fn followed(changes: &[Begun]) -> Vec<Followed> {
     changes.iter().map(|change| Followed::new(&change.fleet, change.number)).collect()
 }
 
+fn not_ready(now: &WatchWaitResponse, waited_s: u64) -> String {
+    format!("not ready after {waited_s} s: {}", wait::waiting_agents(now))
+}
+
 impl Waits for Printing<'_> {
     fn change(&self, change: Begun) -> BoxFuture<'_, Result<(), Refusal>> {
         Box::pin(async move {
@@ -116,10 +120,7 @@ impl<'a> Printing<'a> {
         let begin = Instant::now();
         let in_words = |now: &WatchWaitResponse| match deletes {
             true => format!("{} of {all} are gone", now.agent_count),
-            false => {
-                let waited = begin.elapsed().as_secs();
-                format!("not ready after {waited} s: {}", wait::waiting_agents(now))
-            }
+            false => not_ready(now, begin.elapsed().as_secs()),
         };
 
         let tell = |now: &WatchWaitResponse| {
@@ -142,5 +143,18 @@ impl<'a> Printing<'a> {
             _ => failure(self.client, &last).await,
         };
         wait::into_result(last).map(drop).map_err(|status| Refusal { text, ..status.into() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_names_the_fleet_whose_agents_it_counts() {
+        let waiting_names: Vec<String> = vec!["fleets/shop/agents/a".into()];
+        let now = WatchWaitResponse { waiting_names, waiting_count: 1, ..Default::default() };
+        let text: String = not_ready(&now, 15);
+        assert!(text.starts_with("not ready after 15 s in fleet shop: shop/a"), "{text}");
     }
 }
