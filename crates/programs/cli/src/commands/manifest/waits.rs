@@ -49,8 +49,11 @@ fn followed(changes: &[Begun]) -> Vec<Followed> {
     changes.iter().map(|change| Followed::new(&change.fleet, change.number)).collect()
 }
 
+/// Names the fleet, because each fleet has its own wait, and the count leaves out the others.
 fn not_ready(now: &WatchWaitResponse, waited_s: u64) -> String {
-    format!("not ready after {waited_s} s: {}", wait::waiting_agents(now))
+    let fleet: Option<&str> = now.waiting_names.first().and_then(|it| it.split('/').nth(1));
+    let place: String = fleet.map(|it| format!(" in fleet {it}")).unwrap_or_default();
+    format!("not ready after {waited_s} s{place}: {}", wait::waiting_agents(now))
 }
 
 impl Waits for Printing<'_> {
