@@ -270,6 +270,38 @@ fn an_agent_on_a_silent_node_with_a_hold_is_named() {
 }
 
 #[test]
+fn the_wait_for_a_start_after_a_loss_is_an_effect_of_that_loss() {
+    run(async |bed| {
+        bed.join(Role::Worker).await;
+        bed.join(Role::Worker).await;
+        bed.create_fleet("f").await;
+        for agent in ["f/queued", "f/restarted"] {
+            bed.create_agent(agent).await;
+            bed.bring(agent, 2).await;
+        }
+        pass(20).await;
+        bed.node(2).fall_silent();
+        bed.amend_reports("f/queued", |it| (it.state, it.starts) = (State::Provisioning.into(), 0));
+        bed.amend_reports("f/restarted", |it| (it.state, it.starts) = (State::Starting.into(), 2));
+        pass(30).await;
+        bed.stall_all_copies("f/queued", true);
+        pass(90).await;
+        let problems = status(bed).await.problems;
+        let cause = |agent: &str, reason: &str| {
+            let found =
+                problems.iter().find(|it| it.subject == agent_name(agent) && it.reason == reason);
+            found.unwrap_or_else(|| panic!("no {reason} of {agent}: {problems:#?}")).cause.clone()
+        };
+        let loss = cause("f/queued", "AGENT_NOT_SERVING").expect("a cause");
+        assert_eq!(loss.subject, bed.node(2).name());
+        for problem in problems.iter().filter(|it| it.subject == agent_name("f/queued")) {
+            assert!(problem.is_loss || problem.cause.as_ref() == Some(&loss), "{problem:?}");
+        }
+        assert_eq!(cause("f/restarted", "AGENT_NOT_SERVING"), None);
+    });
+}
+
+#[test]
 fn new_agents_are_out_of_service_only_once_their_queue_stands_still() {
     run(async |bed| {
         bed.create_fleet("f").await;
