@@ -201,7 +201,7 @@ impl Api {
         problems.iter_mut().for_each(|problem| problems::complete(state, problem));
         problems.extend(counts.problems);
         problems.iter_mut().for_each(|problem| causes::date(state, problem));
-        causes::link(state, &self.copies, &self.raft.stalls(), &mut problems);
+        causes::link(state, &self.observed, &self.copies, &self.raft.stalls(), &mut problems);
         if is_whole {
             maintenance::advise(state, &mut problems);
         }

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use fleet_control::leader::Copies;
+use fleet_control::leader::{Copies, Observed};
 use fleet_core::{
-    Agent, Node, NodeStatus, Role, State,
+    Agent, Evidence, Node, NodeStatus, Role, State,
     model::ConditionKind,
     scheduler::pending::{waits_for_home, waits_for_its_node},
 };
@@ -13,7 +13,7 @@ use fleet_proto::{
     convert::api::timestamp,
     problems::reasons,
     resource,
-    v1::{Problem, problem::Cause},
+    v1::{Problem, agent::State as Seen, problem::Cause},
 };
 use fleet_raft::Stalls;
 use fleet_types::NodeId;
@@ -47,6 +47,7 @@ fn rank(node: &Node, problem: &Problem) -> Option<usize> {
 /// The problems that can be causes, by their nodes.
 struct Causes<'a> {
     state: &'a State,
+    observed: &'a Observed,
     copies: &'a Copies,
     stalls: &'a Stalls,
     /// The first problem of [`OUTAGES`] that each node has, with its rank.
@@ -76,18 +77,32 @@ impl<'a> Causes<'a> {
         self.outages.get(&node.id).filter(|(first, _)| *first < own).map(|(_, cause)| *cause)
     }
 
+    /// Returns the node whose loss has displaced an agent, until the agent's first start elsewhere
+    /// is over. Later trouble is the agent's own, however long that node stays away.
+    fn lost_node(&self, agent: &Agent) -> Option<NodeId> {
+        let evidence: &Evidence =
+            agent.placement.as_ref().map_or(&agent.evidence, |it| &it.evidence);
+        let follows_loss: bool =
+            matches!(evidence, Evidence::LeaseExpired { .. } | Evidence::Asserted { .. });
+        let report = self.observed.report_on(agent, |it| (it.state(), it.starts));
+        let is_on_its_way: bool =
+            matches!(report, None | Some((Seen::Provisioning, 0) | (Seen::Starting, 0 | 1)));
+        agent.former.filter(|_| follows_loss && is_on_its_way).map(|(node, _)| node)
+    }
+
     fn of_agent(&self, agent: &Agent, problem: &Problem) -> Option<&'a Problem> {
         // A voter that takes no entries still runs agents and keeps copies.
         let outage = |node| self.outage(node).filter(|it| it.reason != reasons::VOTER_STALLED);
         let own = || outage(agent.placement.as_ref()?.node);
+        let lost = || outage(self.lost_node(agent)?);
         match problem.reason.as_str() {
             reasons::HOME_BEHIND | reasons::HOME_UNKEPT | reasons::ANSWERS_UNCOPIED
                 if !problem.is_loss =>
             {
-                own().or_else(|| outage(self.copies.keeper(agent)?))
+                own().or_else(|| outage(self.copies.keeper(agent)?)).or_else(lost)
             }
             reasons::AGENT_UNKNOWN => own(),
-            reasons::AGENT_NOT_SERVING => own().or_else(|| {
+            reasons::AGENT_NOT_SERVING => own().or_else(lost).or_else(|| {
                 let node = self.state.node_without_provider(agent)?;
                 self.sickness(node, ConditionKind::ProviderUnreachable)
             }),
@@ -96,6 +111,7 @@ impl<'a> Causes<'a> {
             {
                 outage(self.state.home_of(&agent.id)?)
             }
+            reasons::AGENT_PENDING => lost(),
             _ => None,
         }
     }
@@ -125,9 +141,21 @@ fn advice(problem: &Problem, cause: &Problem) -> Option<String> {
 }
 
 /// Gives the problems their causes. The problems must have their titles.
-pub(crate) fn link(state: &State, copies: &Copies, stalls: &Stalls, problems: &mut [Problem]) {
-    let mut causes =
-        Causes { state, copies, stalls, outages: BTreeMap::new(), sicknesses: BTreeMap::new() };
+pub(crate) fn link(
+    state: &State,
+    observed: &Observed,
+    copies: &Copies,
+    stalls: &Stalls,
+    problems: &mut [Problem],
+) {
+    let mut causes = Causes {
+        state,
+        observed,
+        copies,
+        stalls,
+        outages: BTreeMap::new(),
+        sicknesses: BTreeMap::new(),
+    };
     for problem in &*problems {
         let Some(node) = node_of(state, problem) else { continue };
         if problem.reason == reasons::NODE_SICK {
