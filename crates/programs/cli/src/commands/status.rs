@@ -378,6 +378,31 @@ mod tests {
     }
 
     #[test]
+    fn many_fleets_with_one_problem_share_an_entry_that_names_each_fleet() {
+        let of = |reason: &str, number: u32| Problem {
+            subject: format!("fleets/f{}/agents/a{number}", number % 20),
+            ..problem(reason, "waits")
+        };
+        let waiting = (0..70).flat_map(|it| [of("AGENT_NOT_SERVING", it), of("HOME_UNKEPT", it)]);
+        let all = waiting.chain([of("AGENT_UNREADY", 0)]);
+        let mut status = ClusterStatus { problems: all.collect(), ..ClusterStatus::default() };
+        let shown = problems(&status, false);
+        assert_eq!(shown.matches('!').count(), 3, "{shown}");
+        assert!(shown.contains("likewise 69 more, in the fleets f0, f1, f10, "), "{shown}");
+        assert!(shown.contains(", f8, f9; `-o wide`"), "{shown}");
+        assert_eq!(problems(&status, true).matches('!').count(), 141);
+
+        let cause = fleet_proto::v1::problem::Cause {
+            reason: "NODE_FENCED".into(),
+            subject: String::new(),
+        };
+        status.problems.iter_mut().for_each(|it| it.cause = Some(cause.clone()));
+        status.problems.push(problem("NODE_FENCED", "lost"));
+        let shown = problems(&status, false);
+        assert!(shown.starts_with("\n! lost") && shown.matches("\n  - ").count() == 3, "{shown}");
+    }
+
+    #[test]
     fn a_cause_comes_first_with_its_effects_under_it() {
         let effect = |reason: &str, of: &str, action: &str| Problem {
             cause: Some(fleet_proto::v1::problem::Cause {
