@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Parser;
 use fleet_client::Client;
 use fleet_proto::{
-    problems::{ProblemKind, by_cause, fold, folding_key, likewise, reasons},
+    problems::{ProblemKind, by_cause, fleet_of, fold, folding_key, likewise, reasons},
     v1::{ClusterStatus, Node, Problem, problem::Severity},
 };
 
@@ -38,6 +38,9 @@ const WATCHING: Duration = Duration::from_secs(2);
 
 /// Most waiting moves that are shown without `-o wide`.
 const MOVES_SHOWN: usize = 3;
+
+/// Most entries for the agents with one problem, beyond which their fleets share an entry.
+const ENTRIES_MAX: usize = 5;
 
 /// Moves a terminal's cursor to the top and clears what is below.
 const CLEAR: &str = "\x1b[H\x1b[J";
@@ -98,13 +101,30 @@ fn backup_hint(status: &ClusterStatus) -> &'static str {
     if lacks_target && !is_problem && status.agents > 0 { HINT } else { "" }
 }
 
-/// Returns each problem with those that it stands for. Many agents of a fleet share an entry,
-/// unless `wide`.
+/// Returns what a problem has in common with those of other fleets; none unless its subject is a
+/// part of a fleet.
+fn shared_key(problem: &Problem) -> Option<&str> {
+    (problem.subject.matches('/').count() > 1).then(|| folding_key(problem).0)
+}
+
+/// Returns each problem with those that it stands for. Many agents of a fleet share an entry, and
+/// so do many fleets, unless `wide`.
 fn entries(problems: Vec<&Problem>, wide: bool) -> Vec<(&Problem, Vec<&Problem>)> {
-    match wide {
-        true => problems.into_iter().map(|it| (it, Vec::new())).collect(),
-        false => fold(problems, folding_key),
+    if wide {
+        return problems.into_iter().map(|it| (it, Vec::new())).collect();
     }
+    let by_fleet: Vec<(&Problem, Vec<&Problem>)> = fold(problems, folding_key);
+    let keys: Vec<&str> = by_fleet.iter().filter_map(|it| shared_key(it.0)).collect();
+    let mut shown: Vec<(&Problem, Vec<&Problem>)> = Vec::new();
+    for (problem, others) in by_fleet {
+        let key: Option<&str> = shared_key(problem);
+        let is_common: bool = keys.iter().filter(|it| Some(**it) == key).count() > ENTRIES_MAX;
+        match shown.iter_mut().find(|it| is_common && shared_key(it.0) == key) {
+            Some((_, known)) => known.extend(std::iter::once(problem).chain(others)),
+            None => shown.push((problem, others)),
+        }
+    }
+    shown
 }
 
 /// Returns the lines of a problem. An effect does not repeat the advice of its `cause`.
@@ -114,7 +134,13 @@ fn entry(problem: &Problem, others: &[&Problem], cause: Option<&Problem>) -> Str
     let mut text: String = format!("\n{mark}{message} [{reason}]");
     // Writing to a string cannot fail.
     if !others.is_empty() {
-        let names: String = likewise(others.iter().map(|it| &it.subject));
+        let mut fleets: BTreeSet<&str> = others.iter().map(|it| fleet_of(&it.subject)).collect();
+        fleets.insert(fleet_of(&problem.subject));
+        // Name every fleet, so that no customer hides another.
+        let names: String = match Vec::from_iter(fleets).as_slice() {
+            [_] => likewise(others.iter().map(|it| &it.subject)),
+            all => format!("likewise {} more, in the fleets {}", others.len(), all.join(", ")),
+        };
         let _ = write!(text, "\n{indent}{names}; `-o wide` shows each");
     }
     if cause.is_none_or(|cause| !action.ends_with(&cause.action)) {
