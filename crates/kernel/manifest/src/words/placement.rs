@@ -20,3 +20,17 @@ pub fn home_left_behind(agent: &v1::Agent) -> Option<&str> {
     let node = &agent.placement.as_ref()?.node;
     (home.node != *node).then_some(home.node_display_name.as_str())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_after_a_loss_names_what_it_leaves_out() {
+        let loss = SlowestLoss { node_display_name: "n1".into(), agents: 670, ready_seconds: 14 };
+        let said: String = slowest_loss(&loss);
+        for words in ["670 agents", "usual pace", "busy cores", "an election", "copying HOMEs"] {
+            assert!(said.contains(words), "{said}");
+        }
+    }
+}
