@@ -6,7 +6,9 @@ use fleet_text::words::{number_of, time};
 /// Says how long the starts after a loss would take.
 pub fn slowest_loss(loss: &SlowestLoss) -> String {
     format!(
-        "if node {} were lost, its {} would be ready on other nodes after about {}",
+        "if node {} were lost, its {} would be ready on other nodes after about {}, if all \
+         open nodes start them at the usual pace; busy cores, an election and copying HOMEs take \
+         extra time",
         loss.node_display_name,
         number_of(loss.agents as usize, "agent"),
         time(loss.ready_seconds)
