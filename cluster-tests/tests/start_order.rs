@@ -148,3 +148,52 @@ fn two_nodes_with_one_start_slot_go_on_while_each_waits_for_homes_from_the_other
         assert!(file(3 - from, format!("{name}/go")).exists(), "{name} has its last write");
     }
 }
+
+#[test]
+fn a_fetch_that_a_change_of_the_agent_repeats_holds_no_start_slot() {
+    let cluster = Cluster::hosts(2);
+    cluster.configure(1, "starts_at_once = 1\n");
+    let cluster = with_worker(cluster);
+    cluster.ok(&["fleet", "create", "f"]);
+    let create = |name: &str, rest: &[&str]| {
+        let create = ["agent", "create", name, "--runtime", "exec", "--allow-overcommit"];
+        cluster.ok(&[&create[..], &["--no-wait"], rest].concat());
+    };
+    let file = |path: &str| cluster.folder(2, "fleets").join(path);
+    let await_words = |words: &str| {
+        until_deadline(25, words, || cluster.agent("f/a")["stateMessage"].as_str()?.find(words));
+    };
+    cluster.ok(&["node", "cordon", "n1"]);
+    create("f/a", &["--", "/bin/sh", "-c", LEAVING]);
+    until(30, "the trap", || file("f/a/trapped").exists().then_some(()));
+    cluster.ok(&["node", "uncordon", "n1"]);
+    cluster.ok(&["agent", "move", "f/a", "--to", "n1", "--no-wait"]);
+    until(30, "the stop", || file("f/a/leaving").exists().then_some(()));
+    // A node reads no HOME while another operation holds this lock.
+    let store: fs::File = fs::File::open(file(".homes/f/a")).unwrap();
+    store.lock().unwrap();
+    fs::write(file("f/a/go"), "").unwrap();
+    await_words("waits for its HOME");
+
+    // The fetch ends while an agent that never gets ready has the only slot.
+    cluster.ok(&["node", "cordon", "n2"]);
+    create("f/hanging", &["--config", r#"{"probe": {"kind": "tcp"}}"#, "--", "sleep", "1000"]);
+    until(30, "the start that hangs", || {
+        (cluster.agent("f/hanging")["state"] == "STATE_STARTING").then_some(())
+    });
+    store.unlock().unwrap();
+    await_words("waits for its turn");
+    store.lock().unwrap();
+    cluster.ok(&["agent", "update", "f/a", "--no-wait", "--env=ROUND=2"]);
+    await_words("waits for its turn");
+
+    cluster.ok(&["agent", "stop", "f/hanging"]);
+    await_words("waits for its HOME");
+    create("f/new", &["--", "sleep", "1000"]);
+    // A start that hangs would free its slot after 30 s.
+    until_deadline(25, "the next start", || {
+        (cluster.agent("f/new")["state"] == "STATE_READY").then_some(())
+    });
+    drop(store);
+    assert_eq!(cluster.wait_ready("f/a", 2, 30), 1);
+}
