@@ -377,7 +377,7 @@ impl Task {
                     None if self.removing => { host_is_gone = true; None }
                     None => return self.fenced().await,
                 },
-                permit = finished(&mut self.permit_request) => Some(self.permitted(permit)),
+                permit = finished(&mut self.permit_request) => self.permitted(permit),
                 home = finished(&mut self.fetch.work) => { self.fetched(home); None }
                 why = finished(&mut self.building.end) => { self.build_ended(why); None }
                 launched = finished(&mut self.launching) => Some(self.launched(launched)),
@@ -428,9 +428,15 @@ impl Task {
         }
     }
 
-    fn permitted(&mut self, permit: Permit) -> Event {
+    fn permitted(&mut self, permit: Permit) -> Option<Event> {
+        // A new assignment has outdated the fetch, and the launch would repeat it within the slot.
+        if self.source_to_fetch().is_some() {
+            drop(permit);
+            self.ask_permit();
+            return None;
+        }
         self.permit = Some(Box::new(permit));
-        Event::Permit
+        Some(Event::Permit)
     }
 
     /// Returns whether the host works on the files of HOME, so that the agent is not gone yet.

@@ -98,6 +98,14 @@ impl Task {
         result.map_or(Ok(None), |it| it.1)
     }
 
+    /// Returns the node with the HOME, if the present assignment needs a fetch and has had none.
+    pub(super) fn source_to_fetch(&self) -> Option<NodeId> {
+        if self.fetch.result.as_ref().is_some_and(|it| it.0 == self.assignment.revision) {
+            return None;
+        }
+        self.node.homes.awaited_source(&self.id, &self.assignment)
+    }
+
     /// Begins to wait for the permit to start, or first for a place, the HOME and the build.
     pub(super) fn ask_permit(&mut self) {
         if self.fetch.work.is_some() || self.building.end.is_some() || !self.claim_place() {
@@ -105,10 +113,7 @@ impl Task {
         }
         let ticket = self.early_ticket.take().map_or_else(|| self.join_queue(), |ticket| *ticket);
         self.ticket_id = Some(ticket.id());
-        let is_fetched = |it: &FetchResult| it.0 == self.assignment.revision;
-        if !self.fetch.result.as_ref().is_some_and(is_fetched)
-            && let Some(source) = self.node.homes.awaited_source(&self.id, &self.assignment)
-        {
+        if let Some(source) = self.source_to_fetch() {
             return self.begin_fetch(ticket, source);
         }
         if self.awaits_build() {
