@@ -220,6 +220,31 @@ fn an_update_beside_an_unreachable_node_says_that_it_is_stored() {
 }
 
 #[test]
+fn a_repeated_apply_waits_for_the_node_that_still_has_the_last_route() {
+    Scene::play(3, 1, |scene| async move {
+        Box::pin(spend_on_worker(&scene)).await;
+        scene.close_ports(4);
+        let mut update: v1::UpdateFleetRequest = fleet_update(0);
+        update.update_mask.get_or_insert_default().paths = vec!["models".into()];
+        Box::pin(ChangeServiceClient::new(scene.admin(1)).update_fleet(update)).await.unwrap_err();
+
+        // The manifest names no agent, so a wait for agents cannot find the node.
+        let request = |time: Duration| v1::ApplyManifestRequest {
+            manifest: "fleets: {f: {models: {}}}".into(),
+            timeout: time.try_into().ok(),
+            ..Default::default()
+        };
+        let mut manifests = ManifestServiceClient::new(scene.admin(1));
+        let began: Instant = Instant::now();
+        let refusal = Box::pin(manifests.apply_manifest(request(SECOND * 5))).await.unwrap_err();
+        assert!(began.elapsed() > SECOND * 4, "{refusal:?}");
+
+        scene.switch_off(4);
+        Box::pin(manifests.apply_manifest(request(SECOND * 300))).await.unwrap();
+    });
+}
+
+#[test]
 fn a_new_leader_waits_until_the_node_has_the_budget() {
     Scene::play(3, 1, |scene| async move {
         let caller: Client = Box::pin(spend_on_worker(&scene)).await;
