@@ -7,10 +7,11 @@
 use std::time::Duration;
 
 use fleet_control::leader::hosting::trials::Trials;
-use fleet_core::State;
+use fleet_core::{ChangeState, Fleet, State, model::Rollout};
 use fleet_proto::{
+    convert,
     error::status,
-    v1::{ModelTrial, SetSecretResponse, model_trial::State as Verdict},
+    v1::{self, ModelTrial, SetSecretResponse, model_trial::State as Verdict},
 };
 use fleet_types::{AgentName, FleetName, SecretName};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -54,6 +55,13 @@ fn stored_without(node: &str, why: String) -> Status {
     status(Code::Unavailable, "NODE_UNREACHABLE", why, &[("node", node), ("outcome", "stored")])
 }
 
+/// Returns the agents whose nodes must learn of a change. An empty list stands for the whole fleet.
+fn budgeted_agents<'a>(fleet: &Fleet, change: &'a Rollout) -> Option<&'a [AgentName]> {
+    // The nodes have nothing of a fleet without routes, unless the change removed the last.
+    let has_routes: bool = !fleet.models.routes.is_empty();
+    change.budgeted_agents().filter(|_| has_routes || change.may_change_routes())
+}
+
 impl Api {
     pub(crate) fn trials(&self) -> Trials<'_> {
         Trials { identity: &self.identity, keys: &self.secrets.sealing, meters: &self.meters }
@@ -91,10 +99,7 @@ impl Api {
         let budgeted = |state: &State| {
             let record = state.fleets().get(fleet)?;
             let rollouts = state.rollouts(record);
-            // The nodes have nothing of a fleet without routes, unless the change removed the last.
-            let has_routes: bool = !record.models.routes.is_empty();
-            let change = rollouts.get(number).filter(|it| has_routes || it.may_change_routes())?;
-            Some(change.budgeted_agents()?.to_vec())
+            Some(budgeted_agents(record, rollouts.get(number)?)?.to_vec())
         };
         let Some(only) = self.raft.read(budgeted) else { return Ok(()) };
         let index: u64 = *self.raft.applied_index().borrow();
@@ -108,8 +113,39 @@ impl Api {
         Err(stored_without(&node, why))
     }
 
-    /// Waits until the nodes of a fleet's agents have the routes of the entry `index`. Unless it is
-    /// empty, `only` limits the agents. Returns a node that still lacks the routes after `limit`.
+    /// Returns the changes of a fleet that are done, but whose routes or budgets a node may lack.
+    ///
+    /// They appear as running, because a caller that finds nothing to change must still wait.
+    pub(crate) fn unconfirmed_changes(&self, state: &State, name: &FleetName) -> Vec<v1::Change> {
+        let Some(fleet) = state.fleets().get(name) else { return Vec::new() };
+        let rollouts = state.rollouts(fleet);
+        let show = |change: &Rollout| {
+            let only: &[AgentName] = budgeted_agents(fleet, change)?;
+            let node: String = self.lacking_node(state, name, only, change.since.0)?;
+            let mut shown: v1::Change = convert::change::change(name, change);
+            shown.set_state(v1::change::State::Running);
+            shown.waits_for = format!("node {node} has yet to get its routes and budgets");
+            Some(shown)
+        };
+        rollouts.list.iter().filter(|it| it.state == ChangeState::Done).filter_map(show).collect()
+    }
+
+    /// Returns a node of a fleet's agents that may lack the routes of the entry `index`. Unless it
+    /// is empty, `only` limits the agents.
+    fn lacking_node(
+        &self,
+        state: &State,
+        fleet: &FleetName,
+        only: &[AgentName],
+        index: u64,
+    ) -> Option<String> {
+        let mut agents =
+            state.fleet_agents(fleet).filter(|it| only.is_empty() || only.contains(&it.id.agent));
+        let node = agents.find_map(|it| self.meters.node_with_old_routes(state, it, index))?;
+        Some(node.to_string())
+    }
+
+    /// Waits until [`Self::lacking_node`] finds no node, or returns the one left at `limit`.
     async fn late_node(
         &self,
         fleet: &FleetName,
@@ -117,13 +153,7 @@ impl Api {
         index: u64,
         limit: Duration,
     ) -> Option<String> {
-        let lacking = |state: &State| {
-            let mut agents = state
-                .fleet_agents(fleet)
-                .filter(|it| only.is_empty() || only.contains(&it.id.agent));
-            let node = agents.find_map(|it| self.meters.node_with_old_routes(state, it, index))?;
-            Some(node.to_string())
-        };
+        let lacking = |state: &State| self.lacking_node(state, fleet, only, index);
         let began: Instant = Instant::now();
         loop {
             let node: String = self.raft.read(lacking)?;

@@ -170,7 +170,15 @@ impl Source for Leader {
     }
 
     async fn change(&self, request: v1::GetChangeRequest) -> Result<Option<v1::Change>, Status> {
-        Ok(self.api.get_change(Request::new(request)).await?.into_inner().change)
+        let fleet: FleetName = resource::parse_fleet("fleet", &request.fleet)?;
+        let found = self.api.get_change(Request::new(request)).await?.into_inner().change;
+        Ok(found.map(|change| {
+            if change.state() != v1::change::State::Done {
+                return change;
+            }
+            let unconfirmed = self.api.raft.read(|it| self.api.unconfirmed_changes(it, &fleet));
+            unconfirmed.into_iter().find(|it| it.number == change.number).unwrap_or(change)
+        }))
     }
 
     async fn purge(&self, name: &str) -> Result<PurgeFleetResponse, Status> {

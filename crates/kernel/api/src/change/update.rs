@@ -263,7 +263,7 @@ impl Api {
         fleet_fields.dedup();
         let effects = effects(state, &rehearsed, stated, &self.host_view(state));
         let earlier = earlier_changes(op, &rehearsed);
-        let updated = Updated {
+        let mut updated = Updated {
             effects: effects.into_iter().map(convert::effect).collect(),
             fleet_fields,
             number: 0,
@@ -272,6 +272,9 @@ impl Api {
             unfinished: self
                 .show_changes(state, &rehearsed.draft, |it| earlier.contains(&it.number)),
         };
+        if !op.agents_only {
+            updated.unfinished.extend(self.unconfirmed_changes(state, &op.fleet));
+        }
         Ok((updated, rehearsed.number.is_some()))
     }
 
