@@ -161,6 +161,26 @@ fn ollama_gets_no_text_in_a_rare_script_that_it_would_cut() {
 }
 
 #[test]
+fn ollama_gets_no_random_letters_that_it_would_cut() {
+    run(async |bed| {
+        let (server, sizes) = server(false).await;
+        apply(bed, &server, "provider: ollama,", "").await.unwrap();
+        let node = bed.node(1);
+        let bot: Client = node.for_agents().with_bearer(&node.key_of("f/a"));
+        // Each text has 4,000 bytes. Tokenizers make a token of at most two random letters.
+        turn(&bot, &["The three girls ate lunch at the church.".repeat(100).as_str()])
+            .await
+            .json(200);
+        sizes.lock().unwrap().clear();
+        for text in ["qzkvtewhxbrjmaplfdgs".repeat(200), "aKoPeXuBiR".repeat(400)] {
+            let refusal: Answer = turn(&bot, &[text.as_str()]).await;
+            assert_eq!(refusal.status, 400, "{refusal:?}");
+        }
+        assert!(sizes.lock().unwrap().is_empty());
+    });
+}
+
+#[test]
 fn an_apply_names_a_small_context_and_the_step_for_which_it_waits() {
     run(async |bed| {
         let (server, _) = server(true).await;
