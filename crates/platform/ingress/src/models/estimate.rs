@@ -27,7 +27,7 @@ const ENCODED_BYTES_MIN: u64 = 64;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Content {
     pub(super) text_bytes: u64,
-    /// Tokens of the digits, the marks of punctuation and the letters of rarer scripts.
+    /// Tokens of the digits, the marks of punctuation, random letters and those of rarer scripts.
     pub(super) signs: u64,
     /// Number of pictures, recordings and files.
     pub(super) media: u64,

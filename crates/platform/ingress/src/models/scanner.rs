@@ -61,6 +61,8 @@ pub(super) struct Text {
     pub(super) bytes: u64,
     /// Tokens of the characters that a model does not read as words.
     pub(super) signs: u64,
+    /// The last byte and the consonants in a row up to it, because a string comes in pieces.
+    tail: (u8, u8),
     /// Place in the input, with the quotes.
     pub(super) span: Range<usize>,
 }
@@ -83,7 +85,19 @@ fn sign_tokens(first: u8) -> u64 {
 impl Text {
     fn push(&mut self, bytes: &[u8]) {
         self.bytes += bytes.len() as u64;
-        self.signs += bytes.iter().copied().map(sign_tokens).sum::<u64>();
+        let (mut last, mut consonants): (u8, u8) = self.tail;
+        for byte in bytes.iter().copied() {
+            let is_vowel: bool =
+                matches!(byte.to_ascii_lowercase(), b'a' | b'e' | b'i' | b'o' | b'u' | b'y');
+            let is_consonant: bool = byte.is_ascii_alphabetic() && !is_vowel;
+            consonants = if is_consonant { consonants.saturating_add(1) } else { 0 };
+            // Words seldom have these patterns, but keys, Base64 and other random letters do.
+            let is_random: bool =
+                consonants >= 3 || last.is_ascii_lowercase() && byte.is_ascii_uppercase();
+            self.signs += sign_tokens(byte) + u64::from(is_random);
+            last = byte;
+        }
+        self.tail = (last, consonants);
         self.head.extend_from_slice(&bytes[..bytes.len().min(HEAD_BYTES - self.head.len())]);
     }
 }
@@ -318,6 +332,7 @@ impl Scanner {
                 self.text.head.clear();
                 self.text.bytes = 0;
                 self.text.signs = 0;
+                self.text.tail = (0, 0);
                 self.text.span.start = self.offset;
                 if byte == b'"' {
                     return State::Text;
