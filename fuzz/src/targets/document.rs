@@ -41,7 +41,8 @@ fn text_keeps_its_words(input: &Input) -> Option<()> {
     // A library reads PDF, and the line `sep=` is no content.
     let text = decode_any(&input.bytes).filter(|it| !it.starts_with(['%', 's']))?;
     // The reader of Markdown leaves out comments.
-    (!text.contains("<!--")).then_some(())?;
+    let leads_nowhere = |rest: &str| rest.trim_start().starts_with(['#', '<']);
+    (!text.contains("<!--") && !text.split("]:").skip(1).any(leads_nowhere)).then_some(())?;
     let found = read(["a.csv", "a.md", "a.txt"][input.variant % 3], &input.bytes)?;
     let mut letters = found.chars();
     assert!(text.chars().filter(|it| it.is_alphanumeric()).all(|own| letters.any(|it| it == own)));

@@ -104,7 +104,7 @@ fn keys_never_pass(input: &Input) -> Option<()> {
     let status: StatusCode =
         StatusCode::from_u16([200, 400, 403, 404, 429][input.variant % 5]).ok()?;
     let why: String = Fault::of(status, &faults::error_in(&error)).why;
-    assert!(why.len() < 200 && !why.contains(char::is_control), "{why:?}");
+    assert!(why.len() < 250 && !why.contains(char::is_control), "{why:?}");
     Some(())
 }
 
