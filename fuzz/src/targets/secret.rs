@@ -1,10 +1,11 @@
-//! The masking of secrets in an agent's words: streams of text, and the events of a turn.
+//! The masking of secrets in an agent's words: streams of text, logs, and the events of a turn.
 
 use std::sync::LazyLock;
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use fleet_definition::{
     conversation::Exchange,
-    masking::{Masks, Pieces},
+    masking::{Lines, Masks, Pieces, Secrets},
     turn_events::TurnEvents,
 };
 use fleet_proto::{
@@ -15,7 +16,13 @@ use serde_json::{Value, json};
 
 use crate::{Check, Input};
 
-pub const CHECKS: &[Check] = &[masks_ignore_pieces, pauses_show_no_secret, events_show_no_secret];
+pub const CHECKS: &[Check] = &[
+    masks_ignore_pieces,
+    pauses_show_no_secret,
+    events_show_no_secret,
+    log_ignores_pieces,
+    any_secret_is_masked,
+];
 
 const TOKEN: &str = "Zq7vKx2mWp9rTb4nYc6";
 /// A setting is masked only as a whole, so it must be found across the gaps between its words.
@@ -91,5 +98,53 @@ fn events_show_no_secret(input: &Input) -> Option<()> {
         assert_masked(&event.text);
     }
     assert_masked(&thinking);
+    Some(())
+}
+
+fn log_ignores_pieces(input: &Input) -> Option<()> {
+    let read = |mut lines: Lines| -> Vec<String> {
+        let pieces = input.bytes.chunks(input.piece_bytes());
+        let mut parts: Vec<String> = pieces.map(|piece| lines.push(piece)).collect();
+        assert!(parts.iter().all(|it| it.is_empty() || it.ends_with('\n')), "{parts:?}");
+        parts.push(lines.end());
+        parts
+    };
+    let log: String = String::from_utf8_lossy(&input.bytes).into_owned();
+    assert_eq!(read(Lines::after_cut()).concat(), log.split_once('\n').unwrap_or_default().1);
+    let parts: Vec<String> = read(Lines::default());
+    assert_eq!(parts.concat(), log);
+    let shown: String = parts.iter().map(|it| MASKS.apply(it)).collect();
+    assert_masked(&shown);
+    // A colour code may reach over the end of a line.
+    if !log.contains('\u{1b}') {
+        assert_eq!(shown, MASKS.apply(&log));
+    }
+    Some(())
+}
+
+/// The input has a secret, an empty line, and the text that surrounds the secret in a log.
+fn any_secret_is_masked(input: &Input) -> Option<()> {
+    let (secret, around): (&str, &str) = input.text()?.split_once("\n\n")?;
+    // The mask itself could complete a secret with a star.
+    (secret.len() <= 256 && around.len() <= 1_024 && !secret.contains('*')).then_some(())?;
+    // The finder has each layer of a secret in fifteen spellings.
+    crate::resources::allow(32 << 20);
+    let secrets: Secrets = Secrets::of_build([secret.to_owned()], &Assignment::default());
+    let masks: Masks = Masks::for_logs(&secrets);
+    // A shorter line is masked only as a word of its own.
+    for line in secret.lines().map(str::trim).filter(|it| it.len() >= 6) {
+        let json: String = Value::from(line).to_string();
+        let base64: String = BASE64_STANDARD.encode(line);
+        // The last digits of Base64 also depend on the bytes after the secret.
+        for spelling in [line, &json[1..json.len() - 1], &base64[..line.len() * 4 / 3]] {
+            let log: String = [around, spelling, around].concat();
+            let bytes_max: usize = around.len() + input.variant;
+            let (beginning, _): (String, bool) = masks.beginning(&log, bytes_max);
+            assert!(beginning.len() <= bytes_max, "{beginning:?}");
+            for shown in [masks.apply(&log), beginning] {
+                assert!(!shown.contains(spelling), "{shown:?} has {spelling:?}");
+            }
+        }
+    }
     Some(())
 }
