@@ -11,7 +11,10 @@ use std::net::IpAddr;
 
 use fleet_core::State;
 use fleet_proto::v1::{Domain, LoginProvider, SetDomainRequest, SetLoginProviderRequest};
-use fleet_types::{Host, HostList, HostPattern};
+use fleet_types::{
+    Host, HostList, HostPattern,
+    host_name::{covers, is_host_name},
+};
 use http::Uri;
 use percent_encoding::percent_decode_str;
 use url::Url;
@@ -25,6 +28,7 @@ pub const CHECKS: &[Check] = &[
     proxy_reads_the_named_server,
     domain_is_what_browsers_send,
     login_provider_hides_passwords,
+    host_name_stays_below_its_domain,
 ];
 
 /// Returns the segments that a server finds if it decodes a path and then resolves it as a URL.
@@ -127,6 +131,22 @@ fn login_provider_hides_passwords(input: &Input) -> Option<()> {
             assert!(stored?.scopes.iter().all(|it| it.split_whitespace().eq([it.as_str()])));
         }
         Err(refusal) => assert!(!has_password || refusal.message().contains("(hidden)")),
+    }
+    Some(())
+}
+
+/// The input has a line with a domain that a fleet may use, and a line with an agent's host name.
+fn host_name_stays_below_its_domain(input: &Input) -> Option<()> {
+    let (domain, name): (&str, &str) = input.text()?.split_once('\n')?;
+    (is_host_name(domain) && is_host_name(name)).then_some(())?;
+    let above: Vec<&str> = name.split('.').skip(1).collect();
+    let wanted: Vec<&str> = domain.split('.').collect();
+    assert_eq!(covers(&format!("*.{domain}"), name), above.ends_with(&wanted));
+    assert_eq!(covers(domain, name), domain == name);
+    // This build of `url` refuses Punycode.
+    if !name.contains("xn--") {
+        let url = Url::parse(&format!("https://{name}/")).expect("a URL");
+        assert_eq!(url.domain(), Some(name));
     }
     Some(())
 }

@@ -24,8 +24,13 @@ use percent_encoding::percent_decode_str;
 use self::{body::Arriving, form::Form, refusal::Refusal};
 use crate::{Check, Input};
 
-pub const CHECKS: &[Check] =
-    &[path_stays_public, headers_pass_unchanged, form_ignores_pieces, sender_cannot_be_forged];
+pub const CHECKS: &[Check] = &[
+    path_stays_public,
+    headers_pass_unchanged,
+    form_ignores_pieces,
+    sender_cannot_be_forged,
+    host_name_passes_no_forged_header,
+];
 
 /// Replaces the connection of a form.
 mod body {
@@ -135,5 +140,51 @@ fn sender_cannot_be_forged(input: &Input) -> Option<()> {
         forged.append(NAME, value.clone());
     }
     assert_eq!(sender::find(proxies[0], &forged, &proxies), Some(found));
+    Some(())
+}
+
+/// Returns the cookies in the headers of one name. Attributes count as cookies.
+fn cookies(all: &HeaderMap, name: &str) -> Vec<Vec<u8>> {
+    let lines = all.get_all(name).into_iter();
+    let pieces = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pieces.map(|it| it.trim_ascii().to_vec()).filter(|it| !it.is_empty()).collect()
+}
+
+fn is_of_page(cookie: &[u8]) -> bool {
+    cookie.starts_with(b"__Host-fleet=") || cookie.starts_with(b"__Host-fleet-login=")
+}
+
+/// The same headers serve as a visitor's request and as the agent's answer.
+fn host_name_passes_no_forged_header(input: &Input) -> Option<()> {
+    let head: Parts = input.head()?;
+    let is_socket: bool = input.variant % 2 == 1;
+    let mut request: HeaderMap = head.headers.clone();
+    headers::for_host_name(&mut request, "a.test", IpAddr::from([192, 0, 2, 2]), is_socket);
+    let host: &str = request["host"].to_str().expect("ASCII");
+    let port: &str = host.strip_prefix("a.test:").unwrap_or(host);
+    assert!(host == "a.test" || port.parse::<u16>().is_ok(), "{host}");
+    assert_eq!(request.contains_key("upgrade"), is_socket);
+    for (name, value) in &request {
+        let expected: &str = match name.as_str() {
+            "host" | "x-forwarded-host" => host,
+            "x-forwarded-for" => "192.0.2.2",
+            "x-forwarded-proto" => "https",
+            other => {
+                let read: String = other.replace('_', "-");
+                let trusted: [&str; 3] = ["fleet-", "x-forwarded-", "x-real-ip"];
+                assert!(!trusted.iter().any(|it| read.starts_with(*it)), "{other}");
+                continue;
+            }
+        };
+        assert_eq!(value.as_bytes(), expected.as_bytes());
+    }
+    let mut own: Vec<Vec<u8>> = cookies(&head.headers, "cookie");
+    own.retain(|it| !is_of_page(it));
+    let passed: Vec<Vec<u8>> = cookies(&request, "cookie");
+    // `Connection` may name the header with the cookies.
+    assert!(passed == own || passed.is_empty() && head.headers.contains_key("connection"));
+    let mut answer: HeaderMap = head.headers;
+    headers::from_host_name(&mut answer, is_socket);
+    assert!(answer.get_all("set-cookie").iter().all(|it| !is_of_page(it.as_bytes().trim_ascii())));
     Some(())
 }
