@@ -51,6 +51,8 @@ pub const CHECKS: &[Check] = &[
     calls_ignore_pieces,
     arguments_arrive_whole,
     result_of_tool_is_one_short_text,
+    quotes_state_no_context,
+    fitting_comes_to_an_end,
 ];
 
 // These items replace their namesakes in modules that open connections or files.
@@ -223,5 +225,31 @@ fn result_of_tool_is_one_short_text(input: &Input) -> Option<()> {
     let text: &str = result["content"][0]["text"].as_str().expect("a text");
     assert!((1..12_100).contains(&text.chars().count()));
     assert_eq!(outcome::as_text(&result, ""), result);
+    Some(())
+}
+
+/// The input has a line with the words of a server, and then those of a guest that it quotes.
+fn quotes_state_no_context(input: &Input) -> Option<()> {
+    let (own, quoted): (&str, &str) = input.text()?.split_once('\n')?;
+    let read = |message: &str| overflow::Overflow::of(&json!({"message": message}));
+    assert_eq!(read(&format!("{own}\"{quoted}\"")), read(own));
+    let found: overflow::Overflow = read(own)?;
+    assert!(found.context.is_none_or(|it| it >= overflow::CONTEXT_TOKENS_MIN), "{found:?}");
+    assert!(found.needed.is_none() || found.needed > found.context, "{found:?}");
+    Some(())
+}
+
+fn fitting_comes_to_an_end(input: &Input) -> Option<()> {
+    let mut history = history::History::read(&input.bytes)?;
+    let last = |history: &history::History| {
+        let request: Value = serde_json::from_slice(&history.body()).expect("JSON");
+        ["messages", "input", "contents"].map(|key| request[key].as_array()?.last().cloned())
+    };
+    let before = last(&history);
+    let context: u64 = overflow::CONTEXT_TOKENS_MIN * (1 + input.variant as u64);
+    history.fit(context);
+    // Each repeat is a call of the provider.
+    assert!((0..5).any(|_| !history.fit_again(context)), "the repeats have no end");
+    assert_eq!(last(&history), before);
     Some(())
 }
