@@ -26,6 +26,7 @@ pub const CHECKS: &[Check] = &[
     markup_of_ods_is_read,
     records_of_xls_are_read,
     workbooks_agree,
+    comment_stays_out,
 ];
 
 /// A passage with the beginning of its row.
@@ -72,10 +73,13 @@ fn read_xlsx(styles: &str, texts: &str, sheet: &str) -> Option<String> {
     const RELATIONS: &str = r#"<Relationships><Relationship Id="1" Target="1.xml"/>
         <Relationship Id="2" Type="/styles" Target="2.xml"/>
         <Relationship Id="3" Type="/sharedStrings" Target="3.xml"/></Relationships>"#;
-    let parts: [(&str, &[u8]); 5] = [
+    // The part with the shared texts also serves as the sheet's drawing.
+    const DRAWING: &str = r#"<Relationship Id="1" Type="/drawing" Target="3.xml"/>"#;
+    let parts: [(&str, &[u8]); 6] = [
         ("xl/workbook.xml", MAIN.as_bytes()),
         ("xl/_rels/workbook.xml.rels", RELATIONS.as_bytes()),
         ("xl/1.xml", sheet.as_bytes()),
+        ("xl/_rels/1.xml.rels", DRAWING.as_bytes()),
         ("xl/2.xml", styles.as_bytes()),
         ("xl/3.xml", texts.as_bytes()),
     ];
@@ -175,5 +179,15 @@ fn workbooks_agree(input: &Input) -> Option<()> {
     assert_eq!(found, read_ods(&format!("<table name=\"s\">{ods}</table>")));
     assert_eq!(found, read_xls(&[], &xls));
     assert!(found.is_some() || !text.starts_with(char::is_alphanumeric));
+    Some(())
+}
+
+/// The first `@` of the input marks the place of a comment.
+fn comment_stays_out(input: &Input) -> Option<()> {
+    let text: &str = input.text().filter(|it| !it.contains('§'))?;
+    // A file that begins like a PDF is read as one.
+    let (before, after): (&str, &str) = text.split_once('@').filter(|_| !text.starts_with('%'))?;
+    let found: String = read("a.md", format!("{before}<!-- § -->{after}").as_bytes())?;
+    assert!(!found.contains('§'), "{found:?}");
     Some(())
 }
