@@ -19,6 +19,7 @@ mod targets {
     pub mod manifest;
     pub mod output;
     pub mod package;
+    pub mod pdf;
     pub mod secret;
     pub mod webhook;
 }
@@ -45,6 +46,7 @@ static CHECKS: LazyLock<&[Check]> =
         Ok("manifest") => targets::manifest::CHECKS,
         Ok("output") => targets::output::CHECKS,
         Ok("package") => targets::package::CHECKS,
+        Ok("pdf") => targets::pdf::CHECKS,
         Ok("provider") => models::CHECKS,
         Ok("secret") => targets::secret::CHECKS,
         Ok("webhook") => targets::webhook::CHECKS,
