@@ -279,6 +279,15 @@ mod tests {
     }
 
     #[test]
+    fn a_request_that_looks_like_an_attachment_still_fits_its_context() {
+        let turn = json!([{"role": "user", "content": "word ".repeat(200)}]);
+        let mut long = history("messages", &turn, 200);
+        long.request["inlineData"] = true.into();
+        assert!(long.fit(4_096));
+        assert!(long.body().len() < 4_096 * TOKEN_BYTES as usize);
+    }
+
+    #[test]
     fn a_request_fits_a_context_with_its_answer() {
         let turn = json!([{"role": "user", "content": "word ".repeat(20)}]);
         let mut long = history("messages", &turn, 200);

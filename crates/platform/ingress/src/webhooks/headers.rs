@@ -152,4 +152,17 @@ mod tests {
         let left: Vec<&str> = headers.keys().map(HeaderName::as_str).collect();
         assert_eq!(left, ["host", "x-telegram-bot-api-secret-token"]);
     }
+
+    #[test]
+    fn an_agent_sets_no_cookie_of_the_page_in_any_spelling() {
+        let mut headers = HeaderMap::new();
+        let forged =
+            ["__Host-fleet=x", "__Host-fleet =x", " __Host-fleet-login\t=x", "=__Host-fleet=x"];
+        let own = ["__Host-fleets=x", "own=__Host-fleet=x"];
+        for line in forged.into_iter().chain(own) {
+            headers.append(SET_COOKIE, line.parse().unwrap());
+        }
+        from_host_name(&mut headers, false);
+        assert_eq!(Vec::from_iter(headers.get_all(SET_COOKIE)), own);
+    }
 }
