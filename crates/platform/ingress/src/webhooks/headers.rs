@@ -30,9 +30,9 @@ const NEVER: [HeaderName; 9] = [
 /// OpenClaw refuses requests with headers of proxies, because anybody can write such headers.
 const OF_PROXIES: [&str; 4] = ["x-forwarded-", "x-real-ip", "tailscale-", "keep-alive"];
 
-/// Beginnings of the page's cookies. A browser still has them if a host name was once the page's,
+/// Names of the page's cookies. A browser still has them if a host name was once the page's,
 /// or if `fleet-cluster web` listens at another port of the name.
-const OF_PAGE: [&[u8]; 2] = [b"__Host-fleet=", b"__Host-fleet-login="];
+const OF_PAGE: [&[u8]; 2] = [b"__Host-fleet", b"__Host-fleet-login"];
 
 pub(super) fn address_value(address: IpAddr) -> HeaderValue {
     HeaderValue::try_from(address.to_string()).expect("an address is ASCII")
@@ -52,8 +52,10 @@ pub(super) fn add_upgrade(headers: &mut HeaderMap) {
     headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
 }
 
+/// A browser trims the name of a cookie, and sends the value of a nameless cookie in its place.
 fn is_of_page(cookie: &[u8]) -> bool {
-    OF_PAGE.iter().any(|it| cookie.trim_ascii_start().starts_with(it))
+    let mut parts = cookie.split(|byte| *byte == b'=').map(<[u8]>::trim_ascii);
+    parts.find(|it| !it.is_empty()).is_some_and(|name| OF_PAGE.contains(&name))
 }
 
 /// Replaces each value of a header. A value for which `change` returns none goes.
