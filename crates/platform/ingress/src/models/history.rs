@@ -180,8 +180,11 @@ impl History {
         // A model reads the keys of a tool's schema, too.
         let tools: &Value = &self.request["tools"];
         let keys = (tools.to_string().len() as u64 / TOKEN_BYTES).saturating_sub(tokens_of(tools));
+        // The request itself is no attachment, whatever keys it has.
+        let whole: u64 =
+            self.request.as_object().into_iter().flatten().map(|it| tokens_of(it.1)).sum();
         // Prices and other languages take half as many tokens again as English instructions.
-        let fixed: u64 = tokens_of(&self.request) + keys - earlier + present / 2;
+        let fixed: u64 = whole + keys - earlier + present / 2;
         let step: u64 = (context / ANSWER_DIVISOR).max(1);
         // Whole steps keep the beginning in place while the size of the present turn varies.
         let room: u64 = context.saturating_sub(fixed + step) / step * step;
