@@ -33,8 +33,8 @@ impl Api {
             reasons::NODE_DRAINING => {
                 let node = node_of(state, problem)?.id;
                 let comes_from_node =
-                    |it: &&Agent| it.placement.as_ref().is_some_and(|at| at.home == Some(node));
-                let mut agents = state.agents().values().filter(comes_from_node);
+                    |it: &Agent| it.placement.as_ref().is_some_and(|at| at.home == Some(node));
+                let mut agents = state.agents().values().filter(|it| comes_from_node(it));
                 let way: String = agents.find_map(|it| self.way_back(state, it))?;
                 Some(format!("keep its machine on, because a fetch fails; {way}"))
             }
