@@ -287,7 +287,7 @@ mod tests {
         let mut long = history("messages", &turn, 200);
         long.request["inlineData"] = true.into();
         assert!(long.fit(4_096));
-        assert!(long.body().len() < 4_096 * TOKEN_BYTES as usize);
+        assert!((long.body().len() as u64) < 4_096 * TOKEN_BYTES);
     }
 
     #[test]
