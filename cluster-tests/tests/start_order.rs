@@ -184,7 +184,8 @@ fn a_fetch_that_a_change_of_the_agent_repeats_holds_no_start_slot() {
     store.unlock().unwrap();
     await_words("waits for its turn");
     store.lock().unwrap();
-    cluster.ok(&["agent", "update", "f/a", "--no-wait", "--env=ROUND=2"]);
+    // A priority needs no restart, so the node gets it at once.
+    cluster.ok(&["agent", "update", "f/a", "--no-wait", "--priority=5"]);
     await_words("waits for its turn");
 
     cluster.ok(&["agent", "stop", "f/hanging"]);
