@@ -161,7 +161,8 @@ fn a_fetch_that_a_change_of_the_agent_repeats_holds_no_start_slot() {
     };
     let file = |path: &str| cluster.folder(2, "fleets").join(path);
     let await_words = |words: &str| {
-        until_deadline(25, words, || cluster.agent("f/a")["stateMessage"].as_str()?.find(words));
+        let says = || Some(cluster.agent("f/a")["stateMessage"].as_str()?.starts_with(words));
+        until_deadline(25, words, || says()?.then_some(()));
     };
     cluster.ok(&["node", "cordon", "n1"]);
     create("f/a", &["--", "/bin/sh", "-c", LEAVING]);
@@ -197,4 +198,27 @@ fn a_fetch_that_a_change_of_the_agent_repeats_holds_no_start_slot() {
     });
     drop(store);
     assert_eq!(cluster.wait_ready("f/a", 2, 30), 1);
+}
+
+#[test]
+fn a_moved_agent_says_that_its_fetch_waits_for_the_start_queue() {
+    let cluster = Cluster::hosts(2);
+    cluster.configure(1, "starts_at_once = 1\n");
+    let cluster = with_worker(cluster);
+    cluster.ok(&["fleet", "create", "f"]);
+    let create_beside = |closed: &str, name: &str, config: &str, state: &str| {
+        cluster.ok(&["node", "cordon", closed]);
+        let create = ["agent", "create", name, "--runtime", "exec", "--allow-overcommit"];
+        let rest = ["--no-wait", "--config", config, "--", "sleep", "1000"];
+        cluster.ok(&[&create[..], &rest].concat());
+        until(30, state, || (cluster.agent(name)["state"] == state).then_some(()));
+        cluster.ok(&["node", "uncordon", closed]);
+    };
+    create_beside("n1", "f/a", "{}", "STATE_READY");
+    create_beside("n2", "f/hanging", r#"{"probe": {"kind": "tcp"}}"#, "STATE_STARTING");
+    cluster.ok(&["agent", "move", "f/a", "--to", "n1", "--no-wait"]);
+    // A start that hangs would free its slot after 30 s.
+    until_deadline(25, "the reason", || {
+        cluster.agent("f/a")["stateMessage"].as_str()?.find("before that, it waits for its turn")
+    });
 }
