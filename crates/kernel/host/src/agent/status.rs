@@ -83,7 +83,12 @@ impl Task {
             message = self.node.start_queue.describe(ticket);
         }
         if self.fetch.work.is_some() {
+            // A fetch begins only after the agent's turn in the start queue.
+            let queued = self.ticket_id.filter(|it| self.node.start_queue.is_waiting(*it));
             message = "waits for its HOME from its previous node".into();
+            if let Some(ticket) = queued {
+                message += &format!("; before that, it {}", self.node.start_queue.describe(ticket));
+            }
         }
         if self.life.is_start_extended() {
             message = format!("gets more time, because it has waited for a processor: {message}");

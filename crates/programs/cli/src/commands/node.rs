@@ -334,7 +334,9 @@ async fn drain(
             return Ok(Ok(()));
         }
         if shown.agents == 0 {
-            return Ok(Err(format!("other nodes still fetch the HOMEs of {homes_left} agents")));
+            let homes: String = number_of(homes_left as usize, "HOME");
+            let hint: &str = "`fleet-cluster status` names a fetch that fails";
+            return Ok(Err(format!("other nodes still fetch {homes}; {hint}")));
         }
         let ended = || format!("somebody ended the drain; {}", agents_left(shown.agents));
         let drain = shown.drain.with_context(ended)?;

@@ -165,6 +165,11 @@ impl StartQueue {
         }
     }
 
+    /// Returns whether a ticket has yet to get its turn.
+    pub(crate) fn is_waiting(&self, id: TicketId) -> bool {
+        self.state().waiting.contains_key(&id)
+    }
+
     /// Says in words how many agents are ahead of a ticket, and about how long the wait will be.
     pub(crate) fn describe(&self, id: TicketId) -> String {
         let mut state = self.state();
