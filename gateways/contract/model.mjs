@@ -102,6 +102,10 @@ export class Model {
   provider = "";
   /** @type {Promise<unknown> | undefined} The model answers only after this promise. */
   thinking;
+  /** @type {Promise<unknown> | undefined} The model transcribes only after this promise. */
+  listening;
+  /** Number of the voice notes that wait for that promise. */
+  heldRecordings = 0;
   /** @type {{request: Table, asked: string, refusal?: string}[]} The calls of this scene. */
   calls = [];
 
@@ -136,6 +140,9 @@ export class Model {
     const headers = { "content-type": type };
     const form = await new globalThis.Response(new Uint8Array(body), { headers }).formData();
     const file = /** @type {File} */ (form.get("file"));
+    this.heldRecordings += 1;
+    await this.listening;
+    this.heldRecordings -= 1;
     const { hears } = this.behaviour;
     const isServed = TRANSCRIBERS.includes(String(form.get("model")));
     if (!hears || !isServed || !AUDIO_ENDINGS.test(file.name)) {

@@ -106,6 +106,7 @@ const OF_MODEL = {
   long_answer: ({ stage }, words) => (stage.model.behaviour = { text: words.map((it) => `${it} `.repeat(800)).join("\n") }),
   turns: (scene, counts) =>
     scene.await("turns", () => mapValues(counts, (_, text) => turnsWith(scene, text)), counts),
+  held_recordings: (scene, count) => scene.await("recordings", () => scene.stage.model.heldRecordings, count),
   request: (scene, expected) => expect(lastRequest(scene), expected),
   request_lacks: (scene, pattern) => expect(lastRequest(scene), `~^(?!.*(${pattern}))`),
   /** Lists each match of a pattern in the last request. */
@@ -179,6 +180,7 @@ const OF_FAULTS = {
     if (what === "copy") stage.host.keeperReady = released;
     else if (what === "shop") stage.shop.working = released;
     else if (what === "listing") stage.shop.listing = released;
+    else if (what === "transcription") stage.model.listening = released;
     else stage.model.thinking = released;
   },
   release: ({ held }, what) => held[what](),

@@ -68,6 +68,15 @@ files give their content, or a note:
     - {model: {}, file: {kind: voice}, read: Good day!, asked: *unread}
     - {owner: {op: erase}, home_lacks: [quintuplets, Twelve buns, OpusHead, ftypmp42]}
 
+a voice note outlasts a new connection before its turn begins:
+  only: [openclaw, whatsapp]
+  slow: true
+  steps:
+    - {model: {hears: Q1}, hold: transcription, file: {kind: voice}, held_recordings: 1}
+    - {trouble: away, report: {connected: false}}
+    - {trouble: null, report: {connected: true}, pause_s: 5}
+    - {release: transcription, read: A1, settle: true, turns: {Q1: 1}}
+
 a real Whisper hears a spoken sentence:
   gate: true
   slow: true
