@@ -89,6 +89,18 @@ const PARTS = {
         prefix: "main-session-restart-recovery-",
         ...wrap("async function markStartupOrphanedMainSessionsForRecovery", "stranded"),
       },
+      // `second-attempts.cjs` explains these two edits.
+      {
+        prefix: "dispatch-from-config-",
+        text: "= claimInboundDedupe(ctx, {",
+        to: `= await ${own("second-attempts")}
+          .claimAfterFirstAttempt(claimInboundDedupe, params.replyOptions, ctx, {`,
+      },
+      {
+        prefix: "agent-runner.runtime-",
+        text: "await turnAdoptionLifecycle?.onAdopted();",
+        to: `await ${own("second-attempts")}.adopt(turnAdoptionLifecycle);`,
+      },
       // Messages stay in the spool during a stop, and during a hold, which `silence.cjs` explains.
       {
         prefix: "ingress-monitor-",
