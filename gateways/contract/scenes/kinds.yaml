@@ -77,6 +77,16 @@ a voice note outlasts a new connection before its turn begins:
     - {trouble: null, report: {connected: true}, pause_s: 5}
     - {release: transcription, read: A1, settle: true, turns: {Q1: 1}}
 
+a message outlasts a new connection while it waits for an earlier turn:
+  only: [openclaw, whatsapp]
+  slow: true
+  steps:
+    - {hold: model, say: Q1, turns: {Q1: 1}}
+    - {say: Q2, pause_s: 5}
+    - {trouble: away, report: {connected: false}}
+    - {trouble: null, report: {connected: true}, pause_s: 5}
+    - {release: model, read: [A1, A2], settle: true, turns: {Q1: 1, Q2: 1}}
+
 a real Whisper hears a spoken sentence:
   gate: true
   slow: true
