@@ -34,6 +34,8 @@ pub(super) struct Waiting {
 /// An agent that has a slot.
 pub(super) struct Running {
     claim: Claim,
+    runtime: String,
+    began: Instant,
     has_crashed: bool,
     /// Lowers the agent's share of the processor, or restores the share.
     pub(super) give_way: Box<dyn Fn(bool) + Send>,
@@ -147,13 +149,19 @@ impl QueueState {
     pub(super) fn admit_next(&mut self) {
         while let Some(claim) = self.next_claim()
             && let Some(place) = self.order.next()
-            && let Some(Waiting { has_crashed, admitted, .. }) = self.waiting.remove(&id_of(&place))
+            && let Some(agent) = self.waiting.remove(&id_of(&place))
         {
-            let start =
-                Running { claim, has_crashed, give_way: Box::new(drop), has_given_way: false };
+            let start = Running {
+                claim,
+                runtime: agent.runtime,
+                began: Instant::now(),
+                has_crashed: agent.has_crashed,
+                give_way: Box::new(drop),
+                has_given_way: false,
+            };
             self.running.insert(id_of(&place), start);
             // Sending fails if the ticket is being dropped, which frees the slot.
-            let _ = admitted.send(());
+            let _ = agent.admitted.send(());
         }
         self.share_processor();
     }
@@ -240,13 +248,22 @@ impl QueueState {
         self.waiting.get(&id).map(|waiting| waiting.forecast).unwrap_or_default()
     }
 
+    /// Returns the time until a running start ends; none if each is overdue or the first of its
+    /// runtime.
+    fn next_end(&self) -> Option<Duration> {
+        let rest = |it: &Running| self.starts.get(&it.runtime)?.checked_sub(it.began.elapsed());
+        let soonest = self.running.values().filter_map(rest).min();
+        soonest.or(self.running.is_empty().then_some(Duration::ZERO))
+    }
+
     fn make_forecasts(&mut self) {
-        let mut wait = Duration::ZERO;
+        let mut wait: Option<Duration> = self.next_end();
         for (ahead, place) in self.order.clone().enumerate() {
             let runtime = &self.waiting[&id_of(&place)].runtime;
             let start = self.starts.get(runtime).copied();
-            let forecast = Forecast { ahead, ready_in: start.map(|start| wait + start) };
-            wait += start.unwrap_or_default() / self.at_once(runtime);
+            let known = wait.zip(start);
+            let forecast = Forecast { ahead, ready_in: known.map(|(wait, start)| wait + start) };
+            wait = known.map(|(wait, start)| wait + start / self.at_once(runtime));
             self.waiting.entry(id_of(&place)).and_modify(|waiting| waiting.forecast = forecast);
         }
         self.forecasts_made = Some(Instant::now());

@@ -62,7 +62,21 @@ async fn start_times_survive_a_restart_of_the_daemon() {
     assert_eq!((ms(&now)[1].1, ms(&now)[1].2), (6_000, 1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
+async fn no_time_is_promised_behind_a_start_that_is_overdue_or_the_first_of_its_runtime() {
+    let (queue, _dir) = queue(1);
+    took(&queue, "exec", Duration::from_secs(1));
+    let _slow = queue.join(agent(0, 1, "openclaw")).turn().await;
+    let small = queue.join(agent(0, 2, "exec"));
+    assert!(queue.describe(small.id()).ends_with(": 0 before it"));
+    took(&queue, "openclaw", Duration::from_secs(10));
+    sleep(Duration::from_secs(4)).await;
+    assert!(queue.describe(small.id()).ends_with(": 0 before it, about 7 s"));
+    sleep(Duration::from_secs(7)).await;
+    assert!(queue.describe(small.id()).ends_with(": 0 before it"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_queue_moves_and_describes_the_wait() {
     let (queue, _dir) = queue(2);
     let mut permits = Vec::new();
@@ -73,11 +87,11 @@ async fn the_queue_moves_and_describes_the_wait() {
     let last = tickets[4].id();
     assert_eq!(queue.describe(last), "waits for its turn to start: 4 before it");
     took(&queue, "openclaw", Duration::from_secs(10));
-    assert!(queue.describe(last).ends_with("4 before it, about 30 s"));
+    assert!(queue.describe(last).ends_with("4 before it, about 40 s"));
     let other = queue.join(agent(0, 9, "exec"));
     assert!(queue.describe(other.id()).ends_with(": 5 before it"));
     took(&queue, "exec", Duration::from_secs(1));
-    assert!(queue.describe(other.id()).ends_with("5 before it, about 26 s"));
+    assert!(queue.describe(other.id()).ends_with("5 before it, about 36 s"));
     let mut tickets = tickets.into_iter();
     // The first agent gives up, and the next one is admitted.
     drop(tickets.next());
