@@ -158,7 +158,7 @@ problems! {
         /// A copy is old, so the loss of the node would cost more than some seconds.
         HOME_BEHIND: Warning, "the copy of the HOME of {} is old", "agent get {}", "reference/moves.md#keepers-that-lag";
         /// No other node has a copy of a HOME.
-        HOME_UNKEPT: Warning, "the HOME of {} has no copy", "agent get {}", "reference/homes.md#rules";
+        HOME_UNKEPT: Warning, "the HOME of {} has no current copy", "agent get {}", "reference/homes.md#rules";
         /// An agent's [build](builds.md#other-nodes) has failed on its keeper, so a failover would
         /// wait for the build.
         BUILD_UNKEPT: Warning, "the keeper of {} lacks its build", "agent get {}", "reference/builds.md#other-nodes";
