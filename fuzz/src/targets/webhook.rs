@@ -154,6 +154,11 @@ fn is_of_page(cookie: &[u8]) -> bool {
     cookie.starts_with(b"__Host-fleet=") || cookie.starts_with(b"__Host-fleet-login=")
 }
 
+/// The node may also remove a cookie that a browser could turn into one of the page.
+fn resembles_page(cookie: &[u8]) -> bool {
+    memchr::memmem::find(cookie, b"__Host-fleet").is_some()
+}
+
 /// The same headers serve as a visitor's request and as the agent's answer.
 fn host_name_passes_no_forged_header(input: &Input) -> Option<()> {
     let head: Parts = input.head()?;
@@ -179,8 +184,10 @@ fn host_name_passes_no_forged_header(input: &Input) -> Option<()> {
         assert_eq!(value.as_bytes(), expected.as_bytes());
     }
     let mut own: Vec<Vec<u8>> = cookies(&head.headers, "cookie");
-    own.retain(|it| !is_of_page(it));
-    let passed: Vec<Vec<u8>> = cookies(&request, "cookie");
+    own.retain(|it| !resembles_page(it));
+    let mut passed: Vec<Vec<u8>> = cookies(&request, "cookie");
+    assert!(!passed.iter().any(|it| is_of_page(it)));
+    passed.retain(|it| !resembles_page(it));
     // `Connection` may name the header with the cookies.
     assert!(passed == own || passed.is_empty() && head.headers.contains_key("connection"));
     let mut answer: HeaderMap = head.headers;
