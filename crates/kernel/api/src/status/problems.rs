@@ -660,7 +660,7 @@ pub(crate) fn of_copies(lagging: &Lagging) -> Vec<Problem> {
         about(resource::agent(agent), problem(reason, format!("agent {agent}: {what}"), action))
     };
     let old: &str = "the copy of HOME is more than 30 s old, so a lost node costs more";
-    let none: &str = "no other node has copied HOME since the agent was placed";
+    let none: &str = "no other node that is up has a current copy of HOME";
     let behind = lagging.behind.iter().map(|agent| describe(agent, reasons::HOME_BEHIND, old));
     behind
         .chain(lagging.without.iter().map(|agent| describe(agent, reasons::HOME_UNKEPT, none)))
