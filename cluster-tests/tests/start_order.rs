@@ -185,8 +185,13 @@ fn a_fetch_that_a_change_of_the_agent_repeats_holds_no_start_slot() {
     store.unlock().unwrap();
     await_words("waits for its turn");
     store.lock().unwrap();
-    // A priority needs no restart, so the node gets it at once.
+    // A priority needs no restart, but the leader may apply it after the command has returned.
+    let revision = cluster.agent("f/a")["revision"].clone();
     cluster.ok(&["agent", "update", "f/a", "--no-wait", "--priority=5"]);
+    until(25, "the change", || {
+        let agent = cluster.agent("f/a");
+        (agent["revision"] != revision && agent["changePending"] != true).then_some(())
+    });
     await_words("waits for its turn");
 
     cluster.ok(&["agent", "stop", "f/hanging"]);
